@@ -106,7 +106,7 @@ function startWithTls([file, ...args]: readonly string[]): number {
     const index = args.indexOf(flag) + 1;
     args.splice(index, 0, tlsAddress(args[index]!), plaintextFlag);
   }
-  const certificate = join(ROOT, "test/certificates/first");
+  const certificate = join(ROOT, "test/fixtures/certificates/first");
   args.push("--tls-certificate-file", `${certificate}.crt`, "--tls-key-file", `${certificate}.key`);
   return spawn(file!, args, { stdio: ["ignore", "ignore", "inherit"] }).pid!;
 }

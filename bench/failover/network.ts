@@ -1,4 +1,4 @@
-import { enterPrivateNetwork } from "../../test/private-network.ts";
+import { enterPrivateNetwork } from "../../test/support/private-network.ts";
 import { runProgram } from "../generator.ts";
 import type { ServerCommand } from "../servers.ts";
 

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { logTail } from "../../cli/local/process.ts";
 import { awaitServing } from "../../cli/local/ring.ts";
 import { adminTokenFrom, ensureClusterSecret } from "../../cli/secrets.ts";
-import { FaultNode, PORTS } from "../../test/faults/harness/fault-node.ts";
+import { FaultNode, PORTS } from "../../test/support/real/fault-node.ts";
 import { MemoryCgroup } from "../cgroup.ts";
 import { showProgress } from "../comparison.ts";
 import { countOutcomes, type Load, percentileMs, runLoad, runProgram } from "../generator.ts";

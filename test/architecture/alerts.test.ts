@@ -6,10 +6,10 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "chai";
 import { ISSUE_SEVERITIES } from "../../common/api/health-issues.ts";
-import { ALERT_CASES } from "./alert-cases.ts";
+import { ALERT_CASES } from "../support/alert-cases.ts";
 import { allMetrics } from "./all-metrics.ts";
-import { ALERTS, dashboardQueries } from "./chart-queries.ts";
-import { projectRoot } from "./source-tree.ts";
+import { ALERTS, dashboardQueries } from "../support/chart-queries.ts";
+import { projectRoot } from "../support/source-tree.ts";
 
 /** Labels that Prometheus or the chart adds, plus the histogram bucket label. */
 const ADDED_LABELS = ["namespace", "cluster", "job", "instance", "pod", "le"];

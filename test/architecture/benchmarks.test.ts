@@ -1,7 +1,7 @@
 /** Checks that the benchmark charts and tables show the stored results. */
 import { expect } from "chai";
 import { generateFiles } from "../../bench/publish.ts";
-import { projectFiles } from "./source-tree.ts";
+import { projectFiles } from "../support/source-tree.ts";
 
 describe("architecture: benchmark results", () => {
   it("the charts and tables match the stored results (npm run bench -- --render)", async () => {

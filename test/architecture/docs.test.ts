@@ -5,7 +5,7 @@ import { expect } from "chai";
 import { load, loadAll } from "js-yaml";
 import { parseSections } from "../../docs/sections.ts";
 import { settingsTable } from "../../node/config/settings.ts";
-import { projectFiles, type SourceFile } from "./source-tree.ts";
+import { projectFiles, type SourceFile } from "../support/source-tree.ts";
 
 describe("architecture: documentation", () => {
   const files = projectFiles();

@@ -11,7 +11,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "chai";
-import { projectRoot } from "./source-tree.ts";
+import { projectRoot } from "../support/source-tree.ts";
 
 interface LockedPackage {
   readonly version?: string;

@@ -11,7 +11,7 @@ import { adminDocument } from "../../common/api/openapi/admin-api.ts";
 import { clientDocument } from "../../common/api/openapi/client-api.ts";
 import { referencePages } from "../../docs/generate-reference.ts";
 import { allMetrics } from "./all-metrics.ts";
-import { projectRoot } from "./source-tree.ts";
+import { projectRoot } from "../support/source-tree.ts";
 
 /**
  * Returns the table rows whose first cell starts with `prefix`, as plain text and reduced to the given

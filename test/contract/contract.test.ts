@@ -1,5 +1,5 @@
 import { describeContract } from "./contract.ts";
-import { DRIVERS } from "./driver.ts";
+import { DRIVERS } from "../support/clients/driver.ts";
 
 const other = process.env["CLIENT_DRIVER"];
 describeContract(other ?? "Node.js", other ?? DRIVERS["Node.js"]);

@@ -5,15 +5,15 @@ import { expect } from "chai";
 import { load, YAML11_SCHEMA } from "js-yaml";
 import pLimit from "p-limit";
 import { SIBLINGS_TYPE, TIME_HEADER } from "../../common/api/http.ts";
-import { reservePorts } from "../integration/free-ports.ts";
+import { reservePorts } from "../support/real/free-ports.ts";
 import {
   errorResponse,
   type RecordedRequest,
   type ScriptedResponse,
   ScriptedServer,
-} from "../unit/client/scripted-server.ts";
-import { until } from "../unit/until.ts";
-import { type Command, Driver } from "./driver.ts";
+} from "../support/clients/scripted-server.ts";
+import { until } from "../support/until.ts";
+import { type Command, Driver } from "../support/clients/driver.ts";
 
 /** Runs cases.yaml, whose header explains the fields of these types. */
 

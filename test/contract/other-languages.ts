@@ -1,6 +1,6 @@
 import { describeContract } from "./contract.ts";
-import { DRIVERS } from "./driver.ts";
-import { describeGuides } from "./guides.ts";
+import { DRIVERS } from "../support/clients/driver.ts";
+import { describeGuides } from "../support/clients/guides.ts";
 
 // `make test-clients` runs this file. `make check` does not, because it needs nothing but Node.js.
 for (const [name, commandLine] of Object.entries(DRIVERS))

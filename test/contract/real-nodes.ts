@@ -12,11 +12,11 @@ import { DynamoClient } from "../../client/client.ts";
 import { CLUSTER_USER } from "../../common/api/credentials.ts";
 import { ENV } from "../../common/api/deployment.ts";
 import { generateCa } from "../../operator/controller/ca.ts";
-import { certificate } from "../certificates.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { SingleNode } from "../integration/single-node.ts";
-import { eventually, until } from "../unit/until.ts";
-import { type Command, Driver, DRIVERS, type Reply } from "./driver.ts";
+import { certificate } from "../support/certificates.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { SingleNode } from "../support/real/single-node.ts";
+import { eventually, until } from "../support/until.ts";
+import { type Command, Driver, DRIVERS, type Reply } from "../support/clients/driver.ts";
 
 /**
  * What the contract's cases cannot show of the clients for Go and Java: leases, bindings, TLS and pools. The other

@@ -5,11 +5,11 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:f
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect } from "chai";
-import { projectFile, requireEnv } from "../kubernetes/harness/installed-operator.ts";
-import { run } from "../kubernetes/harness/kubectl.ts";
-import { assertPrivateNetwork } from "../private-network.ts";
-import { readBlocks } from "../shell-blocks.ts";
-import { until, WAIT_TIMEOUT_MS } from "../unit/until.ts";
+import { projectFile, requireEnv } from "../support/kubectl/installed-operator.ts";
+import { run } from "../support/kubectl/kubectl.ts";
+import { assertPrivateNetwork } from "../support/private-network.ts";
+import { readBlocks } from "../support/shell-blocks.ts";
+import { until, WAIT_TIMEOUT_MS } from "../support/until.ts";
 
 const RUN_LOCALLY = "docs/how-to/run-locally.md";
 const TESTING = "docs/how-to/test-your-application.md";

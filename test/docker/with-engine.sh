@@ -12,7 +12,7 @@ if [ "${1:-}" != --in-namespace ]; then
   scratch=$(mktemp -d)
   trap 'rm -rf "$scratch"' EXIT
   buildah push -q localhost/dynamokv:docker "docker-archive:$scratch/image.tar:dynamokv:latest"
-  DOCKER_CONFIG=$scratch node "$PROJECT/test/private-network.ts" "$0" --in-namespace "$@"
+  DOCKER_CONFIG=$scratch node "$PROJECT/test/support/private-network.ts" "$0" --in-namespace "$@"
   exit
 fi
 shift

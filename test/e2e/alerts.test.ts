@@ -4,8 +4,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "chai";
 import { dump } from "js-yaml";
-import { ALERT_CASES, type Series } from "../architecture/alert-cases.ts";
-import { type Alert, ALERTS, dashboardQueries } from "../architecture/chart-queries.ts";
+import { ALERT_CASES, type Series } from "../support/alert-cases.ts";
+import { type Alert, ALERTS, dashboardQueries } from "../support/chart-queries.ts";
 
 describe("the chart's alerts and dashboard, evaluated by promtool", () => {
   it("the health panel shows the status that most nodes report", () => {

@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 import { expect } from "chai";
-import { TestStores } from "../unit/cli/test-stores.ts";
+import { TestStores } from "../support/clients/test-stores.ts";
 import { S3Server } from "./s3-server.ts";
 
 describe("cluster: backups to a real S3 server", function () {

@@ -8,9 +8,9 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { setChangeRetention } from "../integration/change-retention.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { readBlocks, readReadmeBlocks } from "../shell-blocks.ts";
+import { setChangeRetention } from "../support/real/change-retention.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { readBlocks, readReadmeBlocks } from "../support/shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 /**

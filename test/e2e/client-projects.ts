@@ -4,8 +4,8 @@ import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
-import "../integration/long-timeouts.ts";
-import { readBlocks, readReadmeBlocks, readShellBlocks } from "../shell-blocks.ts";
+import "../support/real/long-timeouts.ts";
+import { readBlocks, readReadmeBlocks, readShellBlocks } from "../support/shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const GUIDE = "docs/how-to/test-your-application.md";

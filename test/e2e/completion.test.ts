@@ -1,6 +1,6 @@
 import { spawnSync } from "node:child_process";
 import { expect } from "chai";
-import { cli } from "../unit/cli/run-cli.ts";
+import { cli } from "../support/clients/run-cli.ts";
 
 /**
  * For each shell, a script that prints the completions for `$line`. zsh only completes at a terminal, so its

@@ -10,10 +10,10 @@ import { chromium, type Page } from "playwright-core";
 import { MAX_LOCAL_NODES } from "../../cli/local/layout.ts";
 import { ensureClusterSecret } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
-import { terminateNodes } from "../faults/harness/node-signals.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { serveFakeCluster } from "./fake-cluster.ts";
-import { until } from "../unit/until.ts";
+import { until } from "../support/until.ts";
 
 const WIDTHS = { wide: 1_360, narrow: 390 };
 const MAX_WAIT_MS = 60_000;

@@ -5,10 +5,15 @@ import { expect } from "chai";
 import { type Browser, chromium, type Page, type Response } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
-import { terminateNodes, signalNodes } from "../faults/harness/node-signals.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { NODE_DOWN_SUMMARY, mergeConflict, expectConflictShown, expectNodeDown } from "./console-steps.ts";
+import { terminateNodes, signalNodes } from "../support/real/node-signals.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import {
+  NODE_DOWN_SUMMARY,
+  mergeConflict,
+  expectConflictShown,
+  expectNodeDown,
+} from "../support/api/console-steps.ts";
 
 /** Drives the console of a real four-node cluster in a real browser. */
 const WAIT_MS = 60_000;

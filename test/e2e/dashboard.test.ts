@@ -10,9 +10,9 @@ import { Redis } from "ioredis";
 import { dump } from "js-yaml";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { startHealthServer } from "../../operator/controller/health-server.ts";
-import { DASHBOARD, expandVariables } from "../architecture/chart-queries.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { OperatorHarness } from "../unit/operator/double/operator-harness.ts";
+import { DASHBOARD, expandVariables } from "../support/chart-queries.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { OperatorHarness } from "../support/operator/double/operator-harness.ts";
 
 const WAIT_MS = 60_000;
 const RATE_INTERVAL = "10s";

@@ -9,7 +9,7 @@ import {
   watchIssuedCertificate,
 } from "../../node/adapters/certificate-issuer.ts";
 import { ScopedTimers } from "../../node/adapters/runtime.ts";
-import { readShellBlocks } from "../shell-blocks.ts";
+import { readShellBlocks } from "../support/shell-blocks.ts";
 
 describe("the CA from the TLS instructions", () => {
   const script = readShellBlocks("docs/how-to/tls-and-secrets.md").find((block) =>

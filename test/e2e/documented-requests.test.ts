@@ -1,8 +1,8 @@
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
 import { expect } from "chai";
-import { readBlocks } from "../shell-blocks.ts";
-import { type ScriptedResponse, ScriptedServer, written } from "../unit/client/scripted-server.ts";
+import { readBlocks } from "../support/shell-blocks.ts";
+import { type ScriptedResponse, ScriptedServer, written } from "../support/clients/scripted-server.ts";
 import { PYTHON } from "./python-runner.ts";
 
 describe("the HTTP reference's example for Python's requests", () => {

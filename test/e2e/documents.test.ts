@@ -6,7 +6,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { load } from "js-yaml";
-import { readBlocks, readReadmeBlocks, readShellBlocks } from "../shell-blocks.ts";
+import { readBlocks, readReadmeBlocks, readShellBlocks } from "../support/shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
@@ -53,7 +53,7 @@ const THREE_MACHINES = "docs/how-to/three-machines.md";
 const TLS = "docs/how-to/tls-and-secrets.md";
 /** client-projects.ts covers its commands and fixtures. */
 const TESTING = "docs/how-to/test-your-application.md";
-/** test/contract/guides.ts covers them. */
+/** test/support/clients/guides.ts covers them. */
 const GENERATED_CLIENTS = ["docs/how-to/go.md", "docs/how-to/java.md"];
 /** These need Kubernetes, so other-installs.test.ts and applications.test.ts in test/kubernetes cover them. */
 const IN_KUBERNETES = ["install-in-kubernetes", "operate-in-kubernetes", "recovery"].map(

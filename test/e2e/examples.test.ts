@@ -19,11 +19,11 @@ import {
   MAX_WAIT_MS,
 } from "../../common/api/http.ts";
 import { MAX_HEADERS } from "../../node/http/limits.ts";
-import { runNft } from "../faults/harness/packet-filter.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { readBlocks } from "../shell-blocks.ts";
-import { request as rawRequest, sendRequest } from "../unit/node/http/raw-http.ts";
-import { until } from "../unit/until.ts";
+import { runNft } from "../support/real/packet-filter.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { readBlocks } from "../support/shell-blocks.ts";
+import { request as rawRequest, sendRequest } from "../support/api/raw-http.ts";
+import { until } from "../support/until.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const run = promisify(execFile);

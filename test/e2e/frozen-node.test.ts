@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { ENV } from "../../common/api/deployment.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { PYTHON } from "./python-runner.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));

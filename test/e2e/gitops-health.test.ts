@@ -23,8 +23,8 @@ import {
   makeObservedState,
   type NodeOverrides,
   UNRESPONSIVE,
-} from "../unit/operator/observed-cluster.ts";
-import { makeRestore } from "../unit/operator/restore-sample.ts";
+} from "../support/operator/observed-cluster.ts";
+import { makeRestore } from "../support/operator/restore-sample.ts";
 
 const NOW = "2026-01-01T00:00:00Z";
 

@@ -5,8 +5,8 @@ import { finished } from "node:stream/promises";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { runningPid } from "../../cli/local/process.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { RawConnection, request } from "../unit/node/http/raw-http.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { RawConnection, request } from "../support/api/raw-http.ts";
 
 /**
  * Five 1 MB siblings under one key make a 5 MB record and a 7 MB response. Many clients request it

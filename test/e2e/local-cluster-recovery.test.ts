@@ -3,8 +3,8 @@ import { readFileSync, renameSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { sendRequest, hasExited, pidOf } from "../integration/local-nodes.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { sendRequest, hasExited, pidOf } from "../support/real/local-nodes.ts";
 
 function dataPath(node: LocalNode, name: string): string {
   return path.join(node.dataDir, name);

@@ -5,9 +5,9 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { losePackets, sendQueues } from "../faults/harness/client-packets.ts";
-import { FaultCluster } from "../faults/harness/fault-cluster.ts";
-import { until } from "../unit/until.ts";
+import { losePackets, sendQueues } from "../support/real/client-packets.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import { until } from "../support/until.ts";
 import { PYTHON } from "./python-runner.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));

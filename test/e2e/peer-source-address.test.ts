@@ -1,7 +1,7 @@
 import { createServer } from "node:net";
 import { expect } from "chai";
-import { startNode, stopAll } from "../unit/node/adapters/peers/peer-fixture.ts";
-import { until } from "../unit/until.ts";
+import { startNode, stopAll } from "../support/real/peer-fixture.ts";
+import { until } from "../support/until.ts";
 
 // Not a unit test, because macOS has no loopback address other than 127.0.0.1.
 describe("peer transport", () => {

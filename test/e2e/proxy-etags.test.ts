@@ -6,9 +6,9 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { expect } from "chai";
-import { reservePorts } from "../integration/free-ports.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { readShellBlocks } from "../shell-blocks.ts";
+import { reservePorts } from "../support/real/free-ports.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { readShellBlocks } from "../support/shell-blocks.ts";
 
 const APACHE_MODULES = ["mpm_event", "authz_core", "proxy", "proxy_http", "filter", "deflate", "brotli"];
 

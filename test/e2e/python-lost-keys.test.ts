@@ -1,8 +1,8 @@
 import { execFileSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
-import { corruptValues } from "../integration/corrupt-values.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { corruptValues } from "../support/real/corrupt-values.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { PYTHON } from "./python-runner.ts";
 
 const PROGRAM = `

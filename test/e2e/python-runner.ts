@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
-import type { CaseJob, ClientRunner } from "../integration/clients/client-case.ts";
+import type { CaseJob, ClientRunner } from "../support/clients/client-case.ts";
 
 const SOURCES = new URL("../../", import.meta.url);
 /** Has the packages of requirements.txt, which `make test-e2e` installs. */

@@ -4,11 +4,11 @@ import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { Redis } from "ioredis";
-import { reservePorts } from "../integration/free-ports.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { PROPERTY_SEED, scaled } from "../property-defaults.ts";
+import { reservePorts } from "../support/real/free-ports.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { PROPERTY_SEED, scaled } from "../support/property-defaults.ts";
 import { mulberry } from "../unit/node/core/ring/seeded.ts";
-import { REDIS_CASES } from "./redis-cases.ts";
+import { REDIS_CASES } from "../support/api/redis-cases.ts";
 import {
   ABSOLUTE_FROM_MS,
   type Call,

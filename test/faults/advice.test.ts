@@ -2,13 +2,13 @@ import "./harness/default-timeouts.ts";
 import { rmSync } from "node:fs";
 import { expect } from "chai";
 import type { DataLoss } from "../../common/api/admin.ts";
-import { eventually } from "../unit/until.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
+import { eventually } from "../support/until.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
 import { areIntact, damagePage, damageRow } from "./harness/disasters/damage.ts";
 import { OnCall } from "./harness/disasters/on-call.ts";
 import { type Layout, PARTITIONS, Scene } from "./harness/disasters/scene.ts";
 import { keepCounting, setCounters, Stock } from "./harness/disasters/stock.ts";
-import { deleteDatabases, deleteRing } from "./harness/node-disks.ts";
+import { deleteDatabases, deleteRing } from "../support/real/node-disks.ts";
 import { countTombstones } from "./tombstones.ts";
 
 /**

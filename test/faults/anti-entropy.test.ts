@@ -6,10 +6,10 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminPartitions, AdminRepair, AdminReplica } from "../../common/api/replicas.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { terminateNodes } from "./harness/node-signals.ts";
-import { eventually, until } from "../unit/until.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { eventually, until } from "../support/until.ts";
 
 /**
  * Replicas converge without reads or hints after a node restarts with missing or rolled-back databases. Equal

@@ -4,17 +4,23 @@ import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
-import { Driver, DRIVERS } from "../contract/driver.ts";
-import { cli } from "../unit/cli/run-cli.ts";
-import { eventually, until, WAIT_TIMEOUT_MS } from "../unit/until.ts";
+import { Driver, DRIVERS } from "../support/clients/driver.ts";
+import { cli } from "../support/clients/run-cli.ts";
+import { eventually, until, WAIT_TIMEOUT_MS } from "../support/until.ts";
 import { startBalancer } from "./harness/applications/balancer.ts";
 import { BusyApplication } from "./harness/applications/busy-application.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import { type Disks, FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { deleteDatabases, fillDisk, freeDisk, restoreSnapshot, takeSnapshot } from "./harness/node-disks.ts";
-import { between } from "./harness/packet-filter.ts";
-import { compileShim } from "./harness/preloaded-library.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import { type Disks, FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import {
+  deleteDatabases,
+  fillDisk,
+  freeDisk,
+  restoreSnapshot,
+  takeSnapshot,
+} from "../support/real/node-disks.ts";
+import { between } from "../support/real/packet-filter.ts";
+import { compileShim } from "../support/real/preloaded-library.ts";
 import { countTombstones } from "./tombstones.ts";
 
 /**

@@ -7,8 +7,8 @@ import { expect } from "chai";
 import { chromium } from "playwright-core";
 import { EXIT } from "../../cli/io.ts";
 import { DynamoClient, DynamoError } from "../../client/client.ts";
-import { cli } from "../unit/cli/run-cli.ts";
-import { eventually, until, WAIT_TIMEOUT_MS } from "../unit/until.ts";
+import { cli } from "../support/clients/run-cli.ts";
+import { eventually, until, WAIT_TIMEOUT_MS } from "../support/until.ts";
 import {
   type Action,
   bucketClearCaller,
@@ -23,11 +23,11 @@ import {
   redisCaller,
 } from "./harness/applications/callers.ts";
 import { type Call, checkCalls, DELIVERY_MS } from "./harness/applications/checker.ts";
-import { losePackets } from "./harness/client-packets.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { between } from "./harness/packet-filter.ts";
+import { losePackets } from "../support/real/client-packets.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { between } from "../support/real/packet-filter.ts";
 
 /** In each bucket and round. There are few, so that calls collide. */
 const KEYS = 3;

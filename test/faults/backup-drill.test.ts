@@ -5,7 +5,7 @@ import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 const KEYS = Number(process.env["DRILL_KEYS"] ?? "1000");
 /** The number of keys that the application increments continuously. */

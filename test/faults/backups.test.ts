@@ -6,11 +6,11 @@ import { listBackupNames, type Manifest, readManifest } from "../../cli/backup/m
 import { BackupSigner } from "../../cli/backup/signature.ts";
 import { DirectoryStorage } from "../../cli/backup/storage.ts";
 import { readSecretKeys } from "../../cli/secrets.ts";
-import { dynamokv, expectCode } from "../integration/local-cluster-harness.ts";
-import { cli, type CliRun } from "../unit/cli/run-cli.ts";
-import { readBackup } from "./harness/backup-load.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import { StrictLoad } from "./harness/strict-load.ts";
+import { dynamokv, expectCode } from "../support/real/local-cluster-harness.ts";
+import { cli, type CliRun } from "../support/clients/run-cli.ts";
+import { readBackup } from "../support/load/backup-load.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import { StrictLoad } from "../support/load/strict-load.ts";
 
 const RUNS = Number(process.env["BACKUP_RUNS"] ?? "20");
 /**

@@ -3,10 +3,10 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import { AdminClient } from "../../client/admin.ts";
-import { eventually } from "../unit/until.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import { slowDown } from "./harness/node-disks.ts";
+import { eventually } from "../support/until.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import { slowDown } from "../support/real/node-disks.ts";
 import { countTombstones } from "./tombstones.ts";
 
 const CLEARED = ["gone", "gone.lww", "gone.doc"];

@@ -4,9 +4,9 @@ import { readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { eventually } from "../unit/until.ts";
-import { runNft } from "./harness/packet-filter.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { eventually } from "../support/until.ts";
+import { runNft } from "../support/real/packet-filter.ts";
 
 const CLIENT = new URL("../../dist/client/client.js", import.meta.url).href;
 

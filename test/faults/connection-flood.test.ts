@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import net from "node:net";
 import { expect } from "chai";
 import { runningPid } from "../../cli/local/process.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 /**
  * One unauthenticated client holds thousands of connections to a real node. Unit tests cover the rules with

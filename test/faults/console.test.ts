@@ -7,10 +7,10 @@ import { consoleTokenFrom } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
 import { EMPTY_CONTEXT_TOKEN } from "../../common/api/http.ts";
 import type { AdminHistory } from "../../common/api/replicas.ts";
-import { mergeConflict, expectConflictShown, expectNodeDown } from "../e2e/console-steps.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { terminateNodes } from "./harness/node-signals.ts";
+import { mergeConflict, expectConflictShown, expectNodeDown } from "../support/api/console-steps.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
 
 /** A text replacement applied to the console's script on its way to the browser. */
 type Mutant = readonly [search: string, replacement: string];

@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { compareReplicas, waitForConvergence } from "./harness/convergence.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { deleteDatabases } from "./harness/node-disks.ts";
+import { compareReplicas, waitForConvergence } from "../support/real/convergence.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { deleteDatabases } from "../support/real/node-disks.ts";
 
 /**
  * Three nodes with N=3 leave no fallback node. A node must still recover missed or lost writes without any

@@ -11,11 +11,11 @@ import type { ClusterHealth } from "../../common/api/cluster.ts";
 import { md5Digester } from "../../node/adapters/runtime.ts";
 import { IDENTITY_SEQ } from "../../node/adapters/sqlite/tables.ts";
 import { decodeIdentity, encodeIdentity } from "../../node/core/storage/identity-codec.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { assertRecommends } from "./harness/firing-alerts.ts";
 import { countTombstones } from "./tombstones.ts";
-import { eventually, until } from "../unit/until.ts";
+import { eventually, until } from "../support/until.ts";
 
 const KEYS = Array.from({ length: 20 }, (_, i) => `key-${i}`);
 

@@ -23,14 +23,14 @@ import type { ClusterHealth, HealthIssue, HealthIssueCode } from "../../common/a
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import { PAGE_BYTES, salvageFiles } from "../../node/adapters/sqlite/data-dir.ts";
 import { IDENTITY_SEQ } from "../../node/adapters/sqlite/tables.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { flipBit, listPages, type Page, zeroBlock } from "../unit/node/adapters/sqlite/flip-bit.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { flipBit, listPages, type Page, zeroBlock } from "../support/real/flip-bit.ts";
 import { assertRecommends } from "./harness/firing-alerts.ts";
-import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
-import { terminateNodes } from "./harness/node-signals.ts";
-import { compileShim } from "./harness/preloaded-library.ts";
-import { eventually } from "../unit/until.ts";
+import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "../support/real/node-disks.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { compileShim } from "../support/real/preloaded-library.ts";
+import { eventually } from "../support/until.ts";
 
 /**
  * Injects one storage fault at a time into one of three nodes, after Ganesan et al., "Redundancy Does Not

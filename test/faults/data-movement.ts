@@ -3,8 +3,8 @@ import Sqlite from "better-sqlite3";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { eventually } from "../unit/until.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { eventually } from "../support/until.ts";
 
 /** Measures how many partition replicas and bytes a ring change moves between real nodes. */
 

@@ -3,11 +3,11 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient, DynamoError, type DocumentOperation } from "../../client/client.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import { between } from "./harness/packet-filter.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import { between } from "../support/real/packet-filter.ts";
 import { SeededRandom } from "./harness/seeded-random.ts";
-import { countStoredRows } from "./stored-rows.ts";
+import { countStoredRows } from "../support/real/stored-rows.ts";
 
 const KEYS = Array.from({ length: 100 }, (_, i) => `cart-${i}`);
 const INCREMENTS = 10_000;

@@ -1,12 +1,12 @@
 import "./harness/default-timeouts.ts";
 import { randomInt } from "node:crypto";
 import { expect } from "chai";
-import type { History } from "./harness/history.ts";
-import { terminateNodes } from "./harness/node-signals.ts";
-import { VolatileDisks } from "./harness/power-loss.ts";
-import type { Violation } from "./harness/checker.ts";
-import { StrictLoad } from "./harness/strict-load.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import type { History } from "../support/load/history.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { VolatileDisks } from "../support/real/power-loss.ts";
+import type { Violation } from "../support/load/checker.ts";
+import { StrictLoad } from "../support/load/strict-load.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 const TITLE = "cluster: durability: N=3 W=2 R=2, power loss of all three nodes at once";
 const ROUNDS = 3;

@@ -1,9 +1,9 @@
 import "./harness/default-timeouts.ts";
 import { randomInt } from "node:crypto";
 import { expect } from "chai";
-import { terminateNodes } from "./harness/node-signals.ts";
-import { StrictLoad } from "./harness/strict-load.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { StrictLoad } from "../support/load/strict-load.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 const ROUNDS = 3;
 

@@ -4,8 +4,8 @@ import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { RingChangeProgress } from "../../common/api/ring.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { type CommandRun, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import {
   bytesTransferred,
   fetchOwnership,
@@ -14,7 +14,7 @@ import {
   minMoves,
   recordBytes,
 } from "./data-movement.ts";
-import { StrictLoad } from "./harness/strict-load.ts";
+import { StrictLoad } from "../support/load/strict-load.ts";
 
 /**
  * A cluster scales out and in while clients read, write and delete. No client may see an error, and every

@@ -5,12 +5,12 @@ import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminRing, AdminStatus } from "../../common/api/admin.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { terminateNodes } from "./harness/node-signals.ts";
-import { countStoredRows } from "./stored-rows.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { countStoredRows } from "../support/real/stored-rows.ts";
 import { countTombstones } from "./tombstones.ts";
-import { until } from "../unit/until.ts";
+import { until } from "../support/until.ts";
 
 /**
  * A dead node is removed from the ring. The remaining members delete the keys that it still holds and purge

@@ -6,11 +6,11 @@ import { expect } from "chai";
 import type { ChainableCommander, Redis } from "ioredis";
 import { ensureClusterSecret } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { eventually, until } from "../unit/until.ts";
-import { makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
-import { terminateNodes } from "./harness/node-signals.ts";
-import { openRedis } from "./harness/redis-client.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { eventually, until } from "../support/until.ts";
+import { makeDiskSmall, removeSmallDisk } from "../support/real/node-disks.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { openRedis } from "../support/api/redis-client.ts";
 
 const VALUE = randomBytes(256 * 1024);
 const TEXT = randomBytes(1024).toString("hex");

@@ -6,11 +6,11 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { ensureClusterSecret } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { ClusterHealth, HealthIssue, HealthIssueCode } from "../../common/api/cluster.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { assertRecommends, assertFiring } from "./harness/firing-alerts.ts";
-import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
-import { terminateNodes } from "./harness/node-signals.ts";
-import { eventually, until } from "../unit/until.ts";
+import { fillDisk, freeDisk, makeDiskSmall, removeSmallDisk } from "../support/real/node-disks.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { eventually, until } from "../support/until.ts";
 
 /**
  * Provokes each health issue on real nodes. `dynamokv doctor` must report it, the matching alert must fire,

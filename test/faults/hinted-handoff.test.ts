@@ -4,10 +4,10 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList, AdminStatus } from "../../common/api/admin.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { terminateNodes } from "./harness/node-signals.ts";
-import { eventually } from "../unit/until.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { eventually } from "../support/until.ts";
 
 /**
  * Two of a key's three owners are killed, writes continue, and the owners restart. The test reads no key

@@ -3,12 +3,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import pLimit from "p-limit";
 import { DynamoClient, type DynamoError, type Target } from "../../client/client.ts";
-import { until, WAIT_TIMEOUT_MS } from "../unit/until.ts";
+import { until, WAIT_TIMEOUT_MS } from "../support/until.ts";
 import { startBalancer } from "./harness/applications/balancer.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { between } from "./harness/packet-filter.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { between } from "../support/real/packet-filter.ts";
 
 /** Each client has a retry budget of its own, so together they could send more retries than a key remembers. */
 const CLIENTS = 12;

@@ -5,11 +5,11 @@ import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminQuotas, AdminRing } from "../../common/api/admin.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
-import { eventually } from "../unit/until.ts";
+import { eventually } from "../support/until.ts";
 import { buildDatabase, BULK_BUCKET, bulkKeys, installDatabase } from "./harness/bulk-data.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { countDiskReads, deleteDatabases, slowDownReads } from "./harness/node-disks.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { countDiskReads, deleteDatabases, slowDownReads } from "../support/real/node-disks.ts";
 
 /**
  * Bulk work on nodes whose data does not fit in memory: a read that misses the page cache takes 1 ms, as on a

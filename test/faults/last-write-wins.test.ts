@@ -1,11 +1,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
-import { until } from "../unit/until.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import { type FaultNode, PORTS } from "./harness/fault-node.ts";
-import { between } from "./harness/packet-filter.ts";
+import { until } from "../support/until.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import { type FaultNode, PORTS } from "../support/real/fault-node.ts";
+import { between } from "../support/real/packet-filter.ts";
 
 /** Longer than a quarter of the timeout of a Redis command. */
 const PARTITION_MS = 250;

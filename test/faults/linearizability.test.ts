@@ -5,8 +5,8 @@ import os from "node:os";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { eventually } from "../unit/until.ts";
-import { ChangingCluster, type ChangeSpec } from "./changing-cluster.ts";
+import { eventually } from "../support/until.ts";
+import { ChangingCluster, type ChangeSpec } from "../support/load/changing-cluster.ts";
 import {
   checkHistories,
   ConditionalClients,
@@ -14,10 +14,10 @@ import {
   KEY_KINDS,
   type Operation,
 } from "./harness/conditional-clients.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { deleteDatabases } from "./harness/node-disks.ts";
-import { between, type Cut, type CutMode } from "./harness/packet-filter.ts";
-import { countStoredRows } from "./stored-rows.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { deleteDatabases } from "../support/real/node-disks.ts";
+import { between, type Cut, type CutMode } from "../support/real/packet-filter.ts";
+import { countStoredRows } from "../support/real/stored-rows.ts";
 
 /** Tombstone GC runs during the faults too, with intervals far below the defaults. */
 const ENV = {

@@ -1,10 +1,10 @@
 import "./harness/default-timeouts.ts";
 import { expect } from "chai";
 import type { Redis } from "ioredis";
-import { eventually } from "../unit/until.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { openRedis } from "./harness/redis-client.ts";
+import { eventually } from "../support/until.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { openRedis } from "../support/api/redis-client.ts";
 
 describe("a DEL whose response is lost between two nodes", () => {
   const cluster = new FaultCluster({ members: 3, unjoined: 0 });

@@ -5,9 +5,9 @@ import { expect } from "chai";
 import { awaitServing } from "../../cli/local/ring.ts";
 import { adminTokenFrom, ensureClusterSecret } from "../../cli/secrets.ts";
 import type { AdminMember, AdminMembers, AdminStatus } from "../../common/api/admin.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { FaultNode } from "./harness/fault-node.ts";
-import { eventually, until } from "../unit/until.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { FaultNode } from "../support/real/fault-node.ts";
+import { eventually, until } from "../support/until.ts";
 
 /** Gossip and failure detection between real processes. */
 const MIN_STOPPED_MS = 1_500;

@@ -8,13 +8,13 @@ import { expect } from "chai";
 import { ensureClusterSecret } from "../../cli/secrets.ts";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { ClusterHealth, HealthIssue, HealthIssueCode } from "../../common/api/cluster.ts";
-import { readBlocks } from "../shell-blocks.ts";
-import { cli, type CliRun } from "../unit/cli/run-cli.ts";
-import { errorResponse, ScriptedServer } from "../unit/client/scripted-server.ts";
-import { eventually } from "../unit/until.ts";
+import { readBlocks } from "../support/shell-blocks.ts";
+import { cli, type CliRun } from "../support/clients/run-cli.ts";
+import { errorResponse, ScriptedServer } from "../support/clients/scripted-server.ts";
+import { eventually } from "../support/until.ts";
 import { Scene } from "./harness/disasters/scene.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { between } from "./harness/packet-filter.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { between } from "../support/real/packet-filter.ts";
 
 const KEYS = Array.from({ length: 50 }, (_, i) => `key-${i}`);
 /** Only catches a wait that cannot end. */

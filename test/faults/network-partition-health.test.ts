@@ -3,11 +3,11 @@ import { expect } from "chai";
 import { chromium } from "playwright-core";
 import { DynamoClient } from "../../client/client.ts";
 import type { ClusterHealth, HealthIssue } from "../../common/api/cluster.ts";
-import { dynamokv } from "../integration/local-cluster-harness.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
+import { dynamokv } from "../support/real/local-cluster-harness.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
 import { assertRecommends, assertFiring } from "./harness/firing-alerts.ts";
-import { between } from "./harness/packet-filter.ts";
-import { eventually } from "../unit/until.ts";
+import { between } from "../support/real/packet-filter.ts";
+import { eventually } from "../support/until.ts";
 
 /** How a network partition is reported on both sides. health-issues.test.ts covers node and disk problems. */
 const MAX_WAIT_MS = 60_000;

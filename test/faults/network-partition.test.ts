@@ -1,11 +1,11 @@
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { sendJson } from "../integration/json-requests.ts";
-import { until } from "../unit/until.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { between } from "./harness/packet-filter.ts";
+import { sendJson } from "../support/api/json-requests.ts";
+import { until } from "../support/until.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { between } from "../support/real/packet-filter.ts";
 
 /**
  * Five nodes behind a packet filter that drops packets. Connections stay open but no response arrives, which

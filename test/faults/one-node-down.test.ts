@@ -1,11 +1,11 @@
 import "./harness/default-timeouts.ts";
 import { expect } from "chai";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import type { History } from "./harness/history.ts";
-import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
-import { StrictLoad } from "./harness/strict-load.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import type { History } from "../support/load/history.ts";
+import { terminateNodes, signalNodes } from "../support/real/node-signals.ts";
+import { StrictLoad } from "../support/load/strict-load.ts";
 
 /**
  * One of three nodes is killed, stopped gracefully or paused, and then returns. What clients observe:

@@ -5,7 +5,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 
-const LAUNCHER = fileURLToPath(new URL("../private-network.ts", import.meta.url));
+const LAUNCHER = fileURLToPath(new URL("../support/private-network.ts", import.meta.url));
 
 /** Runs the command as if it were not already in a private network namespace. */
 function runOutside(command: readonly string[]): { status: number | null; out: string } {

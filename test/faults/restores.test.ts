@@ -6,8 +6,8 @@ import path from "node:path";
 import { text } from "node:stream/consumers";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { StrictLoad } from "./harness/strict-load.ts";
+import { dynamokv, expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { StrictLoad } from "../support/load/strict-load.ts";
 
 /**
  * Restores a three-node backup into five nodes and checks the result against the table in

@@ -1,11 +1,11 @@
 import { expect } from "chai";
 import { DynamoError } from "../../client/errors.ts";
-import { type ChangeSpec, ChangingCluster } from "./changing-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { deleteRing } from "./harness/node-disks.ts";
-import { between } from "./harness/packet-filter.ts";
-import { fetchRing } from "./harness/ring-change-load.ts";
-import { eventually } from "../unit/until.ts";
+import { type ChangeSpec, ChangingCluster } from "../support/load/changing-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { deleteRing } from "../support/real/node-disks.ts";
+import { between } from "../support/real/packet-filter.ts";
+import { fetchRing } from "../support/load/ring-change-load.ts";
+import { eventually } from "../support/until.ts";
 
 /**
  * All members must always agree on one ring. These tests cover a network partition during a change, two

@@ -1,11 +1,11 @@
 import { expect } from "chai";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { type ChangeSpec, ChangingCluster } from "./changing-cluster.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { between, type Cut } from "./harness/packet-filter.ts";
-import { fetchRing } from "./harness/ring-change-load.ts";
-import { eventually } from "../unit/until.ts";
+import { type ChangeSpec, ChangingCluster } from "../support/load/changing-cluster.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { between, type Cut } from "../support/real/packet-filter.ts";
+import { fetchRing } from "../support/load/ring-change-load.ts";
+import { eventually } from "../support/until.ts";
 
 const KEYS = 100;
 const CONCURRENCY = 4;

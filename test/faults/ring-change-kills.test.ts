@@ -1,5 +1,5 @@
-import { type ChangeSpec, ChangingCluster, type Stage } from "./changing-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
+import { type ChangeSpec, ChangingCluster, type Stage } from "../support/load/changing-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
 
 /**
  * Kills the joining node, a transfer source or the leader of a ring change, each at every stage. No client

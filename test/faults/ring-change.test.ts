@@ -7,10 +7,10 @@ import { DynamoClient } from "../../client/client.ts";
 import type { AdminMembers, AdminRing, AdminStatus } from "../../common/api/admin.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import type { RingPlan } from "../../common/api/ring.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { type CommandRun, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { RedisSocket } from "../unit/node/redis/redis-harness.ts";
-import { until } from "../unit/until.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { RedisSocket } from "../support/api/redis-harness.ts";
+import { until } from "../support/until.ts";
 
 /** Long enough for a machine that also runs other tests. */
 const MAX_REQUEST_MS = 30_000;

@@ -12,9 +12,9 @@ import { AdminClient } from "../../client/admin.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { DynamoError } from "../../client/errors.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
-import { certificate } from "../certificates.ts";
-import { dynamokv, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { eventually } from "../unit/until.ts";
+import { certificate } from "../support/certificates.ts";
+import { dynamokv, expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { eventually } from "../support/until.ts";
 
 /** A cluster with TLS and mandatory authentication. Clients do not retry, so every failure is visible. */
 describe("faults: no request fails under load while", function () {

@@ -7,10 +7,10 @@ import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
 import type { ClusterHealth } from "../../common/api/cluster.ts";
 import { PAGE_BYTES } from "../../node/adapters/sqlite/data-dir.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { listPages, zeroBlock } from "../unit/node/adapters/sqlite/flip-bit.ts";
-import { eventually } from "../unit/until.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { listPages, zeroBlock } from "../support/real/flip-bit.ts";
+import { eventually } from "../support/until.ts";
 import { countTombstones } from "./tombstones.ts";
 
 const ENV = {

@@ -1,9 +1,9 @@
-import { realNodes } from "../integration/json-requests.ts";
-import { readScenarios, runScenario, type ScenarioCluster } from "../scenarios/scenario.ts";
-import { until, WAIT_TIMEOUT_MS } from "../unit/until.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import { between, type Cut } from "./harness/packet-filter.ts";
+import { realNodes } from "../support/api/json-requests.ts";
+import { readScenarios, runScenario, type ScenarioCluster } from "../support/api/scenario.ts";
+import { until, WAIT_TIMEOUT_MS } from "../support/until.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import { between, type Cut } from "../support/real/packet-filter.ts";
 
 describe("faults: scenarios on real nodes", () => {
   const cluster = new FaultCluster({ members: 5, unjoined: 0, partitions: 16 });

@@ -8,12 +8,12 @@ import { fileURLToPath } from "node:url";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import { DynamoClient, DynamoError } from "../../client/client.ts";
-import { eventually, until, WAIT_TIMEOUT_MS } from "../unit/until.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { deleteDatabases } from "./harness/node-disks.ts";
-import { between } from "./harness/packet-filter.ts";
+import { eventually, until, WAIT_TIMEOUT_MS } from "../support/until.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { deleteDatabases } from "../support/real/node-disks.ts";
+import { between } from "../support/real/packet-filter.ts";
 
 /**
  * examples/search-index.mjs follows a change feed while clients write and delete. After each fault, its index must

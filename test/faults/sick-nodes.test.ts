@@ -3,13 +3,13 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { eventually } from "../unit/until.ts";
+import { eventually } from "../support/until.ts";
 import { limitBandwidth, losePackets, separateZones } from "./harness/bad-links.ts";
 import { throttle } from "./harness/catalog/processes.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
 import type { Heal } from "./harness/fault.ts";
-import { slowDown } from "./harness/node-disks.ts";
+import { slowDown } from "../support/real/node-disks.ts";
 
 /**
  * Makes one of six nodes sick in several ways, beside an open-loop client without retries. It asserts that requests

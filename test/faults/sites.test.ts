@@ -5,13 +5,13 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { eventually } from "../unit/until.ts";
+import { eventually } from "../support/until.ts";
 import { separateZones } from "./harness/bad-links.ts";
 import { buildDatabase, bulkKeys, installDatabase } from "./harness/bulk-data.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
 import type { Heal } from "./harness/fault.ts";
-import { openRedis } from "./harness/redis-client.ts";
+import { openRedis } from "../support/api/redis-client.ts";
 
 /** Follows docs/how-to/lose-a-site.md beside clients without retries, and prints their latencies. */
 const SITES = ["a", "b", "c"];

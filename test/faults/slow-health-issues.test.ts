@@ -6,12 +6,12 @@ import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import type { AdminRing, AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster, ClusterHealth, HealthIssue, HealthIssueCode } from "../../common/api/cluster.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { assertRecommends, assertFiring } from "./harness/firing-alerts.ts";
-import { makeDiskSmall, removeSmallDisk } from "./harness/node-disks.ts";
-import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
-import { eventually } from "../unit/until.ts";
+import { makeDiskSmall, removeSmallDisk } from "../support/real/node-disks.ts";
+import { terminateNodes, signalNodes } from "../support/real/node-signals.ts";
+import { eventually } from "../support/until.ts";
 
 /** Like health-issues.test.ts, but for issues that take longer to appear. */
 const ENV = {

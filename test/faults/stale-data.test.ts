@@ -7,11 +7,11 @@ import type { LocalNode } from "../../cli/local/layout.ts";
 import { stopNode } from "../../cli/local/process.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList, AdminStatus } from "../../common/api/admin.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { terminateNodes } from "./harness/node-signals.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
 import { countTombstones } from "./tombstones.ts";
-import { eventually } from "../unit/until.ts";
+import { eventually } from "../support/until.ts";
 
 /**
  * Restores data directories from snapshots older than the last GC round, in which the members purged the

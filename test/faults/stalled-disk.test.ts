@@ -6,7 +6,7 @@ import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminPreferenceList } from "../../common/api/admin.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 /**
  * A write is forwarded to an owner whose process is healthy but whose disk is stalled. If the write failed

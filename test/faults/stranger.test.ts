@@ -5,11 +5,11 @@ import { expect } from "chai";
 import { CLUSTER_USER, clusterPassword } from "../../common/api/credentials.ts";
 import { Access } from "../../node/core/auth/acl.ts";
 import { ACCEPTS_PER_ITERATION, copyListeners } from "../../node/server/listener.ts";
-import { certificate } from "../certificates.ts";
-import { CLUSTER_KEY } from "../unit/node/http/http-harness.ts";
-import { RawConnection, request } from "../unit/node/http/raw-http.ts";
-import { RedisHarness } from "../unit/node/redis/redis-harness.ts";
-import { until } from "../unit/until.ts";
+import { certificate } from "../support/certificates.ts";
+import { CLUSTER_KEY } from "../support/api/http-harness.ts";
+import { RawConnection, request } from "../support/api/raw-http.ts";
+import { RedisHarness } from "../support/api/redis-harness.ts";
+import { until } from "../support/until.ts";
 import type { Attack } from "./harness/stranger.ts";
 
 const CLIENTS = { count: 100, everyMs: 100, patienceMs: 2_000 };

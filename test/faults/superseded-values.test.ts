@@ -2,8 +2,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
 
 /**
  * With five nodes, many writes reach a node that forwards them to an owner. Each client puts a value under

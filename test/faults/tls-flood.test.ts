@@ -8,10 +8,10 @@ import { expect } from "chai";
 import { adminTokenFrom } from "../../cli/secrets.ts";
 import { AdminClient } from "../../client/admin.ts";
 import { DynamoClient } from "../../client/client.ts";
-import { certificate } from "../certificates.ts";
-import { SingleNode } from "../integration/single-node.ts";
-import { request, sendRequest } from "../unit/node/http/raw-http.ts";
-import { until } from "../unit/until.ts";
+import { certificate } from "../support/certificates.ts";
+import { SingleNode } from "../support/real/single-node.ts";
+import { request, sendRequest } from "../support/api/raw-http.ts";
+import { until } from "../support/until.ts";
 
 /** Unauthenticated floods against a node with the listeners that the operator configures. */
 const OFFSETS = { peer: 2, client: 3, admin: 4, probe: 5, redis: 6 };

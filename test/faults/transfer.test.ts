@@ -7,10 +7,10 @@ import type { AdminRing, AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import type { RingChangeProgress } from "../../common/api/ring.ts";
-import { fetchAdmin } from "../integration/fetch-admin.ts";
-import { type CommandRun, expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
-import { terminateNodes, signalNodes } from "./harness/node-signals.ts";
-import { eventually } from "../unit/until.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { terminateNodes, signalNodes } from "../support/real/node-signals.ts";
+import { eventually } from "../support/until.ts";
 
 /**
  * Kills and pauses nodes during partition transfers. No acknowledged write may be lost, and the replicas must

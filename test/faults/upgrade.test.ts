@@ -4,10 +4,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { DynamoClient, type Entry } from "../../client/client.ts";
-import { waitForConvergence } from "./harness/convergence.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import { type FaultNode, NODE_MAIN } from "./harness/fault-node.ts";
-import { openRedis } from "./harness/redis-client.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import { type FaultNode, NODE_MAIN } from "../support/real/fault-node.ts";
+import { openRedis } from "../support/api/redis-client.ts";
 
 /** Built by build-previous-release.sh. */
 const PREVIOUS_MAIN = fileURLToPath(

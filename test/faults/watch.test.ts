@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import { DynamoClient, type Entry } from "../../client/client.ts";
-import { until } from "../unit/until.ts";
-import { FaultCluster } from "./harness/fault-cluster.ts";
-import type { FaultNode } from "./harness/fault-node.ts";
-import { between } from "./harness/packet-filter.ts";
+import { until } from "../support/until.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { between } from "../support/real/packet-filter.ts";
 
 const BUCKET = "config";
 const IDLE_WATCHERS = 1_000;

@@ -4,11 +4,11 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { ENV } from "../../common/api/deployment.ts";
-import { signalNodes } from "../faults/harness/node-signals.ts";
-import { request } from "../unit/node/http/raw-http.ts";
-import { encodeCommand } from "../unit/node/redis/redis-harness.ts";
-import { eventually } from "../unit/until.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { signalNodes } from "../support/real/node-signals.ts";
+import { request } from "../support/api/raw-http.ts";
+import { encodeCommand } from "../support/api/redis-harness.ts";
+import { eventually } from "../support/until.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 /** During one pause of a node, each case gives up a write there, and writes something newer through the others. */
 describe("cluster: a node that was paused", () => {

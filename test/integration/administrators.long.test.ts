@@ -6,8 +6,13 @@ import path from "node:path";
 import { expect } from "chai";
 import { adminTokenFrom, ensureClusterSecret } from "../../cli/secrets.ts";
 import { ENV } from "../../common/api/deployment.ts";
-import { type CommandRun, dynamokv, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
-import { until } from "../unit/until.ts";
+import {
+  type CommandRun,
+  dynamokv,
+  expectCode,
+  LocalClusterHarness,
+} from "../support/real/local-cluster-harness.ts";
+import { until } from "../support/until.ts";
 
 describe("cluster: named administrators and the audit log", () => {
   const harness = new LocalClusterHarness();

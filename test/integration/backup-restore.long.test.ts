@@ -5,7 +5,11 @@ import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient, type Sibling } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
-import { type CommandOptions, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import {
+  type CommandOptions,
+  expectCode,
+  LocalClusterHarness,
+} from "../support/real/local-cluster-harness.ts";
 
 /** Runs a command on a machine whose clock is wrong by this many hours. */
 function withClockOffset(hours: number): CommandOptions {

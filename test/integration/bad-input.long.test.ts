@@ -1,8 +1,8 @@
 import { join } from "node:path";
 import { adminTokenFrom } from "../../cli/secrets.ts";
-import { describeBadAdminInput } from "../unit/node/http/admin/admin-input.ts";
-import { describeBadInput } from "../unit/node/http/bad-input-catalog.ts";
-import type { RawTarget } from "../unit/node/http/raw-http.ts";
+import { describeBadAdminInput } from "../support/api/admin-input.ts";
+import { describeBadInput } from "../support/api/bad-input-catalog.ts";
+import type { RawTarget } from "../support/api/raw-http.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 describe("cluster: bad input", () => {

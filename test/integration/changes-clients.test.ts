@@ -3,9 +3,9 @@ import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import { type ChangePage, DynamoClient, type DynamoError, type Watch } from "../../client/client.ts";
-import { until } from "../unit/until.ts";
-import { setChangeRetention } from "./change-retention.ts";
-import { CLI_MAIN, type CommandRun, expectCode } from "./local-cluster-harness.ts";
+import { until } from "../support/until.ts";
+import { setChangeRetention } from "../support/real/change-retention.ts";
+import { CLI_MAIN, type CommandRun, expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 describe("reading a change feed from a real cluster", () => {

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { setChangeRetention } from "./change-retention.ts";
-import { sendJson } from "./json-requests.ts";
+import { setChangeRetention } from "../support/real/change-retention.ts";
+import { sendJson } from "../support/api/json-requests.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 interface Page {

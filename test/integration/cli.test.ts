@@ -3,8 +3,8 @@ import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import type { RecordJson } from "../../client/entry.ts";
-import { cli } from "../unit/cli/run-cli.ts";
-import { type CommandRun, dynamokv, expectCode } from "./local-cluster-harness.ts";
+import { cli } from "../support/clients/run-cli.ts";
+import { type CommandRun, dynamokv, expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 describe("dynamokv on a real cluster", () => {

@@ -2,9 +2,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { SIBLINGS_TYPE } from "../../common/api/http.ts";
-import { RawConnection, request } from "../unit/node/http/raw-http.ts";
-import { validatedCounts } from "./response-validation.ts";
-import { describeClientCases } from "./clients/client-suite.ts";
+import { RawConnection, request } from "../support/api/raw-http.ts";
+import { validatedCounts } from "../support/api/response-validation.ts";
+import { describeClientCases } from "../support/clients/client-suite.ts";
 import { TypeScriptRunner } from "./clients/typescript-runner.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 

@@ -2,10 +2,10 @@ import { expect } from "chai";
 import { partitionOf, positionOf } from "../../client/routing.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { flagUnavailablePartitions, canRead } from "../../common/api/availability.ts";
-import { terminateNodes, signalNodes } from "../faults/harness/node-signals.ts";
-import { fetchAdmin } from "./fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
-import { until } from "../unit/until.ts";
+import { terminateNodes, signalNodes } from "../support/real/node-signals.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { until } from "../support/until.ts";
 
 /** Any single node reports the health of the entire cluster, and its report is accurate. */
 const CONCURRENT_REQUESTS = 100;

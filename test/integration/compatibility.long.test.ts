@@ -16,7 +16,7 @@ import {
   encodeRequest,
   encodeResponse,
 } from "../../node/core/rpc/messages.ts";
-import { type RecordedCall, servedEndpoints, toBase64 } from "../compatibility/peer-messages.ts";
+import { type RecordedCall, servedEndpoints, toBase64 } from "../support/virtual/peer-messages.ts";
 import {
   type Contents,
   describeEntry,
@@ -26,9 +26,9 @@ import {
   RELEASES,
   retryPut,
   YEAR_SECONDS,
-} from "../compatibility/recorded-cluster.ts";
-import { SingleNode } from "./single-node.ts";
-import { eventually } from "../unit/until.ts";
+} from "../support/real/recorded-cluster.ts";
+import { SingleNode } from "../support/real/single-node.ts";
+import { eventually } from "../support/until.ts";
 
 /** See docs/reference/compatibility.md. */
 for (const version of recordedVersions())

@@ -1,8 +1,8 @@
 import path from "node:path";
 import { expect } from "chai";
 import { adminTokenFrom } from "../../cli/secrets.ts";
-import { eventually } from "../unit/until.ts";
-import { type CommandRun, expectCode } from "./local-cluster-harness.ts";
+import { eventually } from "../support/until.ts";
+import { type CommandRun, expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 /** The HTTP API and the CLI. The simulator checks the protocol, and clients/cases.json the client libraries. */

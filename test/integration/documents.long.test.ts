@@ -1,7 +1,7 @@
 import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 describe("cluster: a document", () => {

@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import { DynamoClient, type DynamoError } from "../../client/client.ts";
 import type { AdminReplica } from "../../common/api/replicas.ts";
-import { fetchAdmin } from "./fetch-admin.ts";
-import { attempt, type RequestParts, sendJson } from "./json-requests.ts";
-import { type CommandRun, expectCode } from "./local-cluster-harness.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { attempt, type RequestParts, sendJson } from "../support/api/json-requests.ts";
+import { type CommandRun, expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 /** Where documents meet the other features. The merge rules are tested in version/document.test.ts. */

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { setTimeout as pause } from "node:timers/promises";
-import { expectCode } from "./local-cluster-harness.ts";
+import { expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 /** Expiry on real nodes with real clocks. The simulator checks that no fault resurrects an expired value. */

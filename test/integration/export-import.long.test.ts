@@ -4,8 +4,8 @@ import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient, type Entry } from "../../client/client.ts";
 import { entryToJson } from "../../client/entry.ts";
-import { eventually } from "../unit/until.ts";
-import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { eventually } from "../support/until.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 const KEYS = 300;

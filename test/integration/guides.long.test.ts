@@ -9,9 +9,9 @@ import { runInThisContext } from "node:vm";
 import { gzipSync } from "node:zlib";
 import { expect } from "chai";
 import { DynamoClient, type Entry } from "../../client/client.ts";
-import { readBlocks } from "../shell-blocks.ts";
-import { until } from "../unit/until.ts";
-import { expectCode } from "./local-cluster-harness.ts";
+import { readBlocks } from "../support/shell-blocks.ts";
+import { until } from "../support/until.ts";
+import { expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 const example = (name: string): string => fileURLToPath(new URL(`../../examples/${name}`, import.meta.url));

@@ -1,6 +1,6 @@
 import path from "node:path";
 import { expect } from "chai";
-import { expectCode } from "./local-cluster-harness.ts";
+import { expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 interface Body {

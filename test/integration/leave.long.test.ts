@@ -5,9 +5,9 @@ import { expect } from "chai";
 import { adminTokenFrom } from "../../cli/secrets.ts";
 import { AdminClient } from "../../client/admin.ts";
 import { ENV } from "../../common/api/deployment.ts";
-import { eventually } from "../unit/until.ts";
-import { reservePorts } from "./free-ports.ts";
-import { SingleNode } from "./single-node.ts";
+import { eventually } from "../support/until.ts";
+import { reservePorts } from "../support/real/free-ports.ts";
+import { SingleNode } from "../support/real/single-node.ts";
 
 describe("cluster: a node that leaves the ring", () => {
   const [old, successor] = [new SingleNode(), new SingleNode()];

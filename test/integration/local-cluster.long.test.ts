@@ -4,8 +4,8 @@ import http from "node:http";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
-import { sendRequest, hasExited, pidOf } from "./local-nodes.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { sendRequest, hasExited, pidOf } from "../support/real/local-nodes.ts";
 
 describe("local cluster that is resized", () => {
   it("grows from 3 to 5 nodes and reports monotonically increasing progress", async () => {

@@ -5,9 +5,9 @@ import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminMembers } from "../../common/api/admin.ts";
-import { fetchAdmin } from "./fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
-import { sendRequest, hasExited, pidOf } from "./local-nodes.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { sendRequest, hasExited, pidOf } from "../support/real/local-nodes.ts";
 
 describe("local cluster of three nodes", () => {
   const harness = new LocalClusterHarness();

@@ -5,8 +5,8 @@ import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
 import { tryListen } from "../../cli/local/ports.ts";
-import { CLI_MAIN, dynamokv, expectCode } from "./local-cluster-harness.ts";
-import { hasExited } from "./local-nodes.ts";
+import { CLI_MAIN, dynamokv, expectCode } from "../support/real/local-cluster-harness.ts";
+import { hasExited } from "../support/real/local-nodes.ts";
 
 describe("dynamokv local run", () => {
   let TMPDIR: string;

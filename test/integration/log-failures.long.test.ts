@@ -4,8 +4,8 @@ import { createInterface } from "node:readline";
 import type { Readable } from "node:stream";
 import { expect } from "chai";
 import { ENV } from "../../common/api/deployment.ts";
-import { SingleNode } from "./single-node.ts";
-import { until } from "../unit/until.ts";
+import { SingleNode } from "../support/real/single-node.ts";
+import { until } from "../support/until.ts";
 
 /** A node must keep serving even if its log reader has exited or the log's disk is full. */
 describe("cluster: a node that cannot write its log", () => {

@@ -4,10 +4,10 @@ import { Redis } from "ioredis";
 import { DynamoClient } from "../../client/client.ts";
 import type { DynamoError } from "../../client/errors.ts";
 import { EMPTY_CONTEXT_TOKEN } from "../../common/api/http.ts";
-import { terminateNodes } from "../faults/harness/node-signals.ts";
-import { eventually, until } from "../unit/until.ts";
-import { corruptValues } from "./corrupt-values.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { eventually, until } from "../support/until.ts";
+import { corruptValues } from "../support/real/corrupt-values.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 /** The values with these texts are corrupted on all three nodes, and on one. Two would be a loss of W copies. */
 const [DOOMED, SPARED] = ["a doomed value", "a spared value"];

@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "chai";
-import { projectRoot } from "../architecture/source-tree.ts";
+import { projectRoot } from "../support/source-tree.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 describe("cluster: a node", () => {

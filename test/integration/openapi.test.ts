@@ -1,6 +1,6 @@
 import { join } from "node:path";
 import { adminTokenFrom } from "../../cli/secrets.ts";
-import { setChangeRetention } from "./change-retention.ts";
+import { setChangeRetention } from "../support/real/change-retention.ts";
 import { ValidatingClient } from "./validating-client.ts";
 import { exerciseAdminApi, exerciseClientApi } from "./openapi-requests.ts";
 import { useSharedCluster } from "./shared-cluster.ts";

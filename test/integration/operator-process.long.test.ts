@@ -7,7 +7,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { OPERATOR_ENV } from "../../operator/config.ts";
-import { reservePorts } from "./free-ports.ts";
+import { reservePorts } from "../support/real/free-ports.ts";
 
 const MAIN = fileURLToPath(new URL("../../dist/operator/main.js", import.meta.url));
 

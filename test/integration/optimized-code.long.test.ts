@@ -2,7 +2,7 @@ import { closeSync, openSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
-import { SingleNode } from "./single-node.ts";
+import { SingleNode } from "../support/real/single-node.ts";
 
 /** NODE_OPTIONS does not accept these flags. */
 const TRACE = `process.getBuiltinModule("node:v8").setFlagsFromString("--trace-opt --trace-deopt --trace-deopt-verbose")`;

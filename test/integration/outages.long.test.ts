@@ -6,12 +6,12 @@ import { Redis } from "ioredis";
 import type { LocalNode } from "../../cli/local/layout.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminQuotas } from "../../common/api/admin.ts";
-import { signalNodes, terminateNodes } from "../faults/harness/node-signals.ts";
-import { eventually, until } from "../unit/until.ts";
-import { describeClientFailover } from "./clients/client-suite.ts";
+import { signalNodes, terminateNodes } from "../support/real/node-signals.ts";
+import { eventually, until } from "../support/until.ts";
+import { describeClientFailover } from "../support/clients/client-suite.ts";
 import { TypeScriptRunner } from "./clients/typescript-runner.ts";
-import { fetchAdmin } from "./fetch-admin.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 /** The tests of features that stop nodes, and so cannot use the shared cluster. */
 describe("cluster: features while nodes of three are down", () => {

@@ -2,8 +2,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import type { AdminStatus } from "../../common/api/admin.ts";
-import { RawConnection, request } from "../unit/node/http/raw-http.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { RawConnection, request } from "../support/api/raw-http.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 /** More than the 256 running and 1,024 queued writes that one user may have by default. */
 const CLIENTS = 1_500;

@@ -1,8 +1,8 @@
 import { ENV, MAX_TIMEOUT_SCALE } from "../../common/api/deployment.ts";
-import { scaled } from "../property-defaults.ts";
-import { itBehavesLikeAPlainMap } from "../scenarios/checked-bucket.ts";
-import { realNodes } from "./json-requests.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { scaled } from "../support/property-defaults.ts";
+import { itBehavesLikeAPlainMap } from "../support/api/checked-bucket.ts";
+import { realNodes } from "../support/api/json-requests.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 describe("cluster: a random sequence of requests", () => {
   // With this scale, a busy node is not taken for a failed one, which could make two nodes execute a request.

@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import { readdirSync, readlinkSync, realpathSync, statSync } from "node:fs";
 import path from "node:path";
-import { until } from "../unit/until.ts";
-import { SingleNode } from "./single-node.ts";
+import { until } from "../support/until.ts";
+import { SingleNode } from "../support/real/single-node.ts";
 
 /** A node has temporary files only during an index rebuild, so this makes SQLite keep one open on request. */
 const OPEN_TEMPORARY_FILE = `process.once("SIGWINCH", async () => {

@@ -4,10 +4,10 @@ import { expect } from "chai";
 import { Redis } from "ioredis";
 import { DynamoClient, type DynamoError } from "../../client/client.ts";
 import type { AdminQuotas } from "../../common/api/admin.ts";
-import { fetchAdmin } from "./fetch-admin.ts";
-import { type CommandRun, expectCode } from "./local-cluster-harness.ts";
+import { fetchAdmin } from "../support/api/fetch-admin.ts";
+import { type CommandRun, expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
-import { eventually } from "../unit/until.ts";
+import { eventually } from "../support/until.ts";
 
 /** What the writer counts is tested in usage-meter.test.ts. */
 describe("cluster: bucket quotas", () => {

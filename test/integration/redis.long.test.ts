@@ -1,6 +1,6 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { eventually } from "../unit/until.ts";
+import { eventually } from "../support/until.ts";
 import { useRedisClients } from "./redis-clients.ts";
 
 describe("Redis clients under load", () => {

@@ -11,7 +11,7 @@ import session from "express-session";
 import type { Redis } from "ioredis";
 import { createClient } from "redis";
 
-import { expectCode } from "./local-cluster-harness.ts";
+import { expectCode } from "../support/real/local-cluster-harness.ts";
 import { useRedisClients } from "./redis-clients.ts";
 
 describe("Redis clients", () => {

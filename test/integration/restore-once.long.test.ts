@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 describe("cluster: a restore that a scheduler may start again", () => {
   const cluster = new LocalClusterHarness();

@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { logTail, runningPid } from "../../cli/local/process.ts";
-import { CLI_MAIN, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { CLI_MAIN, expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 /** With N=3, one node of four does not own a given key, and has to forward its requests. */
 const NODES = 4;

@@ -3,7 +3,7 @@ import http from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { ENV } from "../../common/api/deployment.ts";
-import { SingleNode } from "./single-node.ts";
+import { SingleNode } from "../support/real/single-node.ts";
 
 /** Longer than a node at timeout scale 1 waits for its clients. */
 const SLOW_REQUEST_MS = 6_000;

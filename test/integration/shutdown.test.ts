@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { ENV } from "../../common/api/deployment.ts";
-import { SingleNode } from "./single-node.ts";
-import { eventually } from "../unit/until.ts";
+import { SingleNode } from "../support/real/single-node.ts";
+import { eventually } from "../support/until.ts";
 
 describe("cluster: a node that receives SIGTERM", () => {
   const node = new SingleNode();

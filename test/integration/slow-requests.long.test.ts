@@ -2,9 +2,14 @@ import { readFileSync } from "node:fs";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import type { AdminTop } from "../../common/api/top.ts";
-import { signalNodes, terminateNodes } from "../faults/harness/node-signals.ts";
-import { until } from "../unit/until.ts";
-import { type CommandRun, dynamokv, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { signalNodes, terminateNodes } from "../support/real/node-signals.ts";
+import { until } from "../support/until.ts";
+import {
+  type CommandRun,
+  dynamokv,
+  expectCode,
+  LocalClusterHarness,
+} from "../support/real/local-cluster-harness.ts";
 
 describe("cluster: finding hot keys and failed requests", () => {
   const harness = new LocalClusterHarness();

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { createInterface } from "node:readline";
-import { SingleNode } from "./single-node.ts";
-import { until } from "../unit/until.ts";
+import { SingleNode } from "../support/real/single-node.ts";
+import { until } from "../support/until.ts";
 
 /** Scripts that rotate logs or reload daemons send signals that a node does not use. */
 describe("cluster: a node that receives unrelated signals", () => {

@@ -8,9 +8,9 @@ import { adminTokenFrom } from "../../cli/secrets.ts";
 import { AdminClient } from "../../client/admin.ts";
 import { DynamoClient } from "../../client/client.ts";
 import { generateCa } from "../../operator/controller/ca.ts";
-import { certificate } from "../certificates.ts";
-import { eventually } from "../unit/until.ts";
-import { SingleNode } from "./single-node.ts";
+import { certificate } from "../support/certificates.ts";
+import { eventually } from "../support/until.ts";
+import { SingleNode } from "../support/real/single-node.ts";
 
 /**
  * A node's listeners as the operator configures them: TLS, plus plaintext listeners for what does not need

@@ -5,9 +5,9 @@ import { expect } from "chai";
 import express, { type Request } from "express";
 import session from "express-session";
 import { DynamoClient } from "../../client/client.ts";
-import { terminateNodes } from "../faults/harness/node-signals.ts";
-import { eventually, until } from "../unit/until.ts";
-import { expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
+import { terminateNodes } from "../support/real/node-signals.ts";
+import { eventually, until } from "../support/until.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 interface UserSessions extends session.Store {
   genid: (request: Request) => string;

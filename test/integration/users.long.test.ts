@@ -2,9 +2,9 @@ import { appendFileSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
-import { until } from "../unit/until.ts";
-import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
-import { statusAt, untilStatus } from "./local-nodes.ts";
+import { until } from "../support/until.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { statusAt, untilStatus } from "../support/real/local-nodes.ts";
 
 describe("cluster: users on three nodes that restart", () => {
   const harness = new LocalClusterHarness();

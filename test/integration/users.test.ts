@@ -6,8 +6,8 @@ import { AdminClient } from "../../client/admin.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { DynamoError } from "../../client/errors.ts";
 import type { AdminMembers } from "../../common/api/admin.ts";
-import { type CommandRun, expectCode, LocalClusterHarness } from "./local-cluster-harness.ts";
-import { untilStatus, statusAt } from "./local-nodes.ts";
+import { type CommandRun, expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
+import { untilStatus, statusAt } from "../support/real/local-nodes.ts";
 
 describe("cluster: users on three nodes", () => {
   const harness = new LocalClusterHarness();

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { OpenApiValidator } from "./openapi-validator.ts";
+import { OpenApiValidator } from "../support/api/openapi-validator.ts";
 
 /**
  * An HTTP client that validates each response against the OpenAPI document served by the same port. An

@@ -5,11 +5,11 @@
 import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { DynamoClusterStatus } from "../../operator/api/v1beta1/cluster.ts";
-import { faultProgram, installOperator, OPERATOR_NAMESPACE } from "./harness/installed-operator.ts";
-import { kubectl, run } from "./harness/kubectl.ts";
+import { faultProgram, installOperator, OPERATOR_NAMESPACE } from "../support/kubectl/installed-operator.ts";
+import { kubectl, run } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { fetchFromNode } from "./workload/pods.ts";
 
 const SINGLE = { size: 1, replication: { factor: 1, readQuorum: 1, writeQuorum: 1 }, pod: QUICK_STOP };

@@ -8,11 +8,11 @@ import type { CoreV1Event, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { load, loadAll } from "js-yaml";
 
-import { readShellBlocks } from "../shell-blocks.ts";
-import { installOperator, projectFile } from "./harness/installed-operator.ts";
-import { kubectl, run } from "./harness/kubectl.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { readShellBlocks } from "../support/shell-blocks.ts";
+import { installOperator, projectFile } from "../support/kubectl/installed-operator.ts";
+import { kubectl, run } from "../support/kubectl/kubectl.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { LoadPod, type PodMounts, ShellPod } from "./workload/pods.ts";
 import { copyShopFiles, SHOP } from "./workload/shop-files.ts";
 

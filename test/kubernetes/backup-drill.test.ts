@@ -6,10 +6,10 @@
 import type { V1Job, V1Service } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { DynamoRestore } from "../../operator/api/v1beta1/restore.ts";
-import { installOperator } from "./harness/installed-operator.ts";
+import { installOperator } from "../support/kubectl/installed-operator.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "shop";

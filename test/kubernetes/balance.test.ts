@@ -4,9 +4,9 @@ import { readFileSync } from "node:fs";
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator, projectFile } from "./harness/installed-operator.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { installOperator, projectFile } from "../support/kubectl/installed-operator.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import type { KeepAliveReport } from "./workload/keep-alive-clients.ts";
 import { ShellPod } from "./workload/pods.ts";
 

@@ -9,8 +9,8 @@ import type { V1DeploymentSpec } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { loadAll } from "js-yaml";
 
-import { projectFile } from "./harness/installed-operator.ts";
-import { CommandFailed, helm, run } from "./harness/kubectl.ts";
+import { projectFile } from "../support/kubectl/installed-operator.ts";
+import { CommandFailed, helm, run } from "../support/kubectl/kubectl.ts";
 
 interface Manifest {
   readonly kind: string;

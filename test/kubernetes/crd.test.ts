@@ -6,9 +6,9 @@ import { clusterRules, specSchema } from "../../operator/api/v1beta1/cluster.ts"
 import type { Schema } from "../../operator/api/v1beta1/schema-type.ts";
 import { findMismatchedFields } from "./mismatched-fields.ts";
 import { INVALID_DATA_SPECS } from "./invalid-data-specs.ts";
-import { installOperator } from "./harness/installed-operator.ts";
-import { CommandFailed, kubectl } from "./harness/kubectl.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
+import { installOperator } from "../support/kubectl/installed-operator.ts";
+import { CommandFailed, kubectl } from "../support/kubectl/kubectl.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
 import { generateLimitViolations } from "./schema-limits.ts";
 
 const FACTOR_1 = { factor: 1, readQuorum: 1, writeQuorum: 1 };

@@ -9,11 +9,11 @@ import { splitCertificates } from "../../common/name-constraints.ts";
 import { generateCa } from "../../operator/controller/ca.ts";
 import { certificateNames } from "../../operator/resources/metadata.ts";
 import { readSecretField } from "../../operator/kube/secret-data.ts";
-import { installOperator, OPERATOR_NAMESPACE } from "./harness/installed-operator.ts";
-import { kubectl } from "./harness/kubectl.ts";
+import { installOperator, OPERATOR_NAMESPACE } from "../support/kubectl/installed-operator.ts";
+import { kubectl } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { LoadPod } from "./workload/pods.ts";
 
 const data = new TestNamespace("credentials-data");

@@ -1,11 +1,11 @@
 /** Hibernation, a move to another StorageClass, and backups to an S3 server that has a private CA. */
 import type { CoreV1Event, KubernetesObject, V1Job, V1PersistentVolumeClaim } from "@kubernetes/client-node";
 import { expect } from "chai";
-import { installOperator, testImage } from "./harness/installed-operator.ts";
-import { kubectl, run } from "./harness/kubectl.ts";
+import { installOperator, testImage } from "../support/kubectl/installed-operator.ts";
+import { kubectl, run } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { LoadPod } from "./workload/pods.ts";
 
 const STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };

@@ -1,7 +1,7 @@
 /** Tests `dynamokv dev` from the image in a real container runtime. */
 import { expect } from "chai";
 
-import { TestNamespace } from "./harness/test-namespace.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
 
 const IMAGE = process.env["DYNAMOKV_TEST_IMAGE"]!;
 /** The memory limit for all three idle nodes plus the command that started them. */

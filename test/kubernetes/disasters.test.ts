@@ -5,11 +5,11 @@
 import type { V1Secret } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { AdminRing } from "../../common/api/admin.ts";
-import { installOperator, scaleOperator } from "./harness/installed-operator.ts";
-import { kubectl, run } from "./harness/kubectl.ts";
+import { installOperator, scaleOperator } from "../support/kubectl/installed-operator.ts";
+import { kubectl, run } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { fetchFromNode } from "./workload/pods.ts";
 
 const NAME = "demo";

@@ -14,11 +14,11 @@ import {
   installOperator,
   OPERATOR_NAMESPACE,
   scaleOperator,
-} from "./harness/installed-operator.ts";
-import { kubectl, run } from "./harness/kubectl.ts";
+} from "../support/kubectl/installed-operator.ts";
+import { kubectl, run } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { fetchAllFromNode, fetchFromNode, LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "lossy";

@@ -1,8 +1,8 @@
 /** Measures the resource usage of an idle operator that manages ten real clusters. */
 import { expect } from "chai";
 
-import { installOperator, operatorMetrics } from "./harness/installed-operator.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
+import { installOperator, operatorMetrics } from "../support/kubectl/installed-operator.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
 
 const CLUSTERS = 10;
 /** Longer than the 30-second interval at which the operator polls the nodes of every cluster. */

@@ -14,10 +14,10 @@ import {
   operatorPods,
   projectFile,
   uninstallOperator,
-} from "./harness/installed-operator.ts";
-import { kubectl, run } from "./harness/kubectl.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+} from "../support/kubectl/installed-operator.ts";
+import { kubectl, run } from "../support/kubectl/kubectl.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { ShellPod } from "./workload/pods.ts";
 
 const MAX_READY_MS = 240_000;

@@ -2,11 +2,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
-import { faultProgram, installOperator, scaleOperator } from "./harness/installed-operator.ts";
-import { run } from "./harness/kubectl.ts";
+import { faultProgram, installOperator, scaleOperator } from "../support/kubectl/installed-operator.ts";
+import { run } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { ShellPod } from "./workload/pods.ts";
 
 const NAME = "cut";

@@ -10,11 +10,11 @@ import type {
 } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator, testImage } from "./harness/installed-operator.ts";
-import { kubectl } from "./harness/kubectl.ts";
+import { installOperator, testImage } from "../support/kubectl/installed-operator.ts";
+import { kubectl } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { listZones } from "./harness/zones.ts";
 import { ShellPod } from "./workload/pods.ts";
 

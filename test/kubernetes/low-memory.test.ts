@@ -8,9 +8,9 @@ import { expect } from "chai";
 import type { AdminPartitions } from "../../common/api/replicas.ts";
 import { REDIS_PORT } from "../../common/api/deployment.ts";
 import { defaultSettings } from "../../node/core/settings.ts";
-import { installOperator } from "./harness/installed-operator.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { installOperator } from "../support/kubectl/installed-operator.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { fetchFromNode, ShellPod } from "./workload/pods.ts";
 
 const NAME = "low-memory";

@@ -4,9 +4,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "chai";
 import { loadAll } from "js-yaml";
-import { readBlocks, readReadmeBlocks } from "../shell-blocks.ts";
-import { helm, kubectl } from "./harness/kubectl.ts";
-import { until } from "./harness/until.ts";
+import { readBlocks, readReadmeBlocks } from "../support/shell-blocks.ts";
+import { helm, kubectl } from "../support/kubectl/kubectl.ts";
+import { until } from "../support/kubectl/until.ts";
 
 const RELEASE = ["dynamokv", "--namespace", "dynamokv"];
 const CLUSTER = { apiVersion: "dynamokv.io/v1beta1", kind: "DynamoCluster", metadata: { name: "demo" } };

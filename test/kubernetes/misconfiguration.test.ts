@@ -3,9 +3,9 @@
  * them.
  */
 import type { CoreV1Event } from "@kubernetes/client-node";
-import { installOperator } from "./harness/installed-operator.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { installOperator } from "../support/kubectl/installed-operator.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 
 const STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };
 /** One node each, so that all clusters fit at the same time. */

@@ -3,17 +3,17 @@ import { readFileSync } from "node:fs";
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { AdminCluster } from "../../common/api/cluster.ts";
-import { readApi } from "./harness/api-reader.ts";
+import { readApi } from "../support/kubectl/api-reader.ts";
 import {
   requireEnv,
   installOperator,
   OPERATOR_NAMESPACE,
   projectFile,
-} from "./harness/installed-operator.ts";
-import { CommandFailed, helm, kubectl, run } from "./harness/kubectl.ts";
+} from "../support/kubectl/installed-operator.ts";
+import { CommandFailed, helm, kubectl, run } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { fetchFromNode, ShellPod } from "./workload/pods.ts";
 
 const NAME = "monitored";

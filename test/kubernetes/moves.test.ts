@@ -7,10 +7,10 @@ import type {
 } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator } from "./harness/installed-operator.ts";
-import { kubectl } from "./harness/kubectl.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { installOperator } from "../support/kubectl/installed-operator.ts";
+import { kubectl } from "../support/kubectl/kubectl.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { listZones } from "./harness/zones.ts";
 import { LoadPod, ShellPod } from "./workload/pods.ts";
 

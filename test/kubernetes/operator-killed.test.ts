@@ -7,9 +7,9 @@ import type { V1PersistentVolumeClaim, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { DynamoCluster } from "../../operator/api/v1beta1/cluster.ts";
-import { installOperator, killOperator, operatorRestarts } from "./harness/installed-operator.ts";
-import { TestNamespace, type WatchTarget } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { installOperator, killOperator, operatorRestarts } from "../support/kubectl/installed-operator.ts";
+import { TestNamespace, type WatchTarget } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { fetchFromNode, ShellPod } from "./workload/pods.ts";
 
 const NAME = "hardy";

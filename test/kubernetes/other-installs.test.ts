@@ -6,11 +6,16 @@ import { readFile, rm } from "node:fs/promises";
 
 import { expect } from "chai";
 
-import { readReadmeBlocks } from "../shell-blocks.ts";
-import { requireEnv, installOperator, projectFile, uninstallOperator } from "./harness/installed-operator.ts";
-import { helm, kubectl, run } from "./harness/kubectl.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { readReadmeBlocks } from "../support/shell-blocks.ts";
+import {
+  requireEnv,
+  installOperator,
+  projectFile,
+  uninstallOperator,
+} from "../support/kubectl/installed-operator.ts";
+import { helm, kubectl, run } from "../support/kubectl/kubectl.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 
 const NAME = "demo";
 /** Written by `make image`. */

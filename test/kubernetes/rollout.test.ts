@@ -2,11 +2,16 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator, killOperator, nextTestImage, testImage } from "./harness/installed-operator.ts";
-import { CommandFailed } from "./harness/kubectl.ts";
+import {
+  installOperator,
+  killOperator,
+  nextTestImage,
+  testImage,
+} from "../support/kubectl/installed-operator.ts";
+import { CommandFailed } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { listZones } from "./harness/zones.ts";
 import { LoadPod } from "./workload/pods.ts";
 

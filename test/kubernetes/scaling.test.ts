@@ -2,10 +2,10 @@
 import type { V1PersistentVolumeClaim, V1PodDisruptionBudget } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator } from "./harness/installed-operator.ts";
-import { kubectl } from "./harness/kubectl.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { installOperator } from "../support/kubectl/installed-operator.ts";
+import { kubectl } from "../support/kubectl/kubectl.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { LoadPod, ShellPod } from "./workload/pods.ts";
 
 const NAME = "elastic";

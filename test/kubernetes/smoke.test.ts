@@ -2,8 +2,8 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator, nextTestImage } from "./harness/installed-operator.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
+import { installOperator, nextTestImage } from "../support/kubectl/installed-operator.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
 import { ShellPod } from "./workload/pods.ts";
 
 const NAME = "smoke";

@@ -9,11 +9,11 @@ import type {
 } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator, nextTestImage, testImage } from "./harness/installed-operator.ts";
-import { kubectl } from "./harness/kubectl.ts";
+import { installOperator, nextTestImage, testImage } from "../support/kubectl/installed-operator.ts";
+import { kubectl } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 
 const SINGLE = { size: 1, replication: { factor: 1, readQuorum: 1, writeQuorum: 1 }, pod: QUICK_STOP };
 const MAX_WAIT_MS = 300_000;

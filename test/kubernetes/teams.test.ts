@@ -3,10 +3,10 @@ import { expect } from "chai";
 
 import type { AdminRing } from "../../common/api/admin.ts";
 import type { DynamoBucket } from "../../operator/api/v1beta1/bucket.ts";
-import { installOperator } from "./harness/installed-operator.ts";
-import { kubectl } from "./harness/kubectl.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { installOperator } from "../support/kubectl/installed-operator.ts";
+import { kubectl } from "../support/kubectl/kubectl.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { fetchFromNode, ShellPod } from "./workload/pods.ts";
 
 const MAX_WAIT_MS = 120_000;

@@ -14,11 +14,11 @@ import {
   projectFile,
   testImage,
   uninstallOperator,
-} from "./harness/installed-operator.ts";
-import { helm, kubectl } from "./harness/kubectl.ts";
+} from "../support/kubectl/installed-operator.ts";
+import { helm, kubectl } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 
 const CHART = projectFile("charts/dynamokv");
 const PREVIOUS_CHART = projectFile("test/kubernetes/previous-chart.tgz");

@@ -5,10 +5,10 @@
 import type { V1Pod, V1Secret } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { installOperator, OPERATOR_NAMESPACE } from "./harness/installed-operator.ts";
-import { kubectl } from "./harness/kubectl.ts";
-import { TestNamespace } from "./harness/test-namespace.ts";
-import { until } from "./harness/until.ts";
+import { installOperator, OPERATOR_NAMESPACE } from "../support/kubectl/installed-operator.ts";
+import { kubectl } from "../support/kubectl/kubectl.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 import { ShellPod } from "./workload/pods.ts";
 
 const data = new TestNamespace("users-data");

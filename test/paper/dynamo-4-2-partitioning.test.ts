@@ -3,7 +3,7 @@ import { md5Digester } from "../../node/adapters/runtime.ts";
 import { claim } from "../../node/core/ring/claim.ts";
 import { preferenceLists } from "../../node/core/ring/preference-list.ts";
 import { partitionOf, positionOf } from "../../node/core/ring/ring.ts";
-import { countLoads, makeMembers, makeRing } from "../unit/node/core/reconfig/ring-fixtures.ts";
+import { countLoads, makeMembers, makeRing } from "../support/virtual/ring-fixtures.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const hex = (position: Uint8Array): string => Buffer.from(position).toString("hex");

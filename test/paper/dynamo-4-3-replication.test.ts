@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { preferenceLists } from "../../node/core/ring/preference-list.ts";
-import { makeMembers, nodeId, makeRing } from "../unit/node/core/reconfig/ring-fixtures.ts";
+import { makeMembers, nodeId, makeRing } from "../support/virtual/ring-fixtures.ts";
 
 describe("§4.3 Replication", () => {
   it("§4.3 figure 2: with N=3 a key in (A, B] is stored on its coordinator B and the next two nodes clockwise, C and D", () => {

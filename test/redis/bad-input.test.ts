@@ -5,12 +5,12 @@ import { expect } from "chai";
 import { chromium } from "playwright-core";
 import { anonymousMibOf } from "../../bench/system.ts";
 import { median } from "../../bench/median.ts";
-import { REDIS_CASES } from "../e2e/redis-cases.ts";
-import { PORTS } from "../faults/harness/fault-node.ts";
-import { encodeCommand } from "../unit/node/redis/redis-harness.ts";
+import { REDIS_CASES } from "../support/api/redis-cases.ts";
+import { PORTS } from "../support/real/fault-node.ts";
+import { encodeCommand } from "../support/api/redis-harness.ts";
 import { BalancedCluster } from "./harness/balanced-cluster.ts";
 import { report, sized } from "./harness/run-size.ts";
-import { PROPERTY_SEED } from "../property-defaults.ts";
+import { PROPERTY_SEED } from "../support/property-defaults.ts";
 import { mulberry } from "../unit/node/core/ring/seeded.ts";
 
 const SECONDS = sized(30, 600);

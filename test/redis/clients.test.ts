@@ -2,13 +2,13 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
 import { createClient } from "redis";
-import { REDIS_CASES } from "../e2e/redis-cases.ts";
-import { slowDown } from "../faults/harness/node-disks.ts";
+import { REDIS_CASES } from "../support/api/redis-cases.ts";
+import { slowDown } from "../support/real/node-disks.ts";
 import { BalancedCluster, REAL_REDIS, REDIS_URL } from "./harness/balanced-cluster.ts";
 import { CACHE_MANAGER, CACHES, MANY_CACHED_KEYS, SPRING_SHOP } from "./harness/frameworks.ts";
 import { type Command, INSTALLED, PYTHON } from "./harness/programs.ts";
 import { report, sized } from "./harness/run-size.ts";
-import { eventually } from "../unit/until.ts";
+import { eventually } from "../support/until.ts";
 
 const CACHED_KEYS = sized(1_000, 100_000);
 

@@ -4,14 +4,14 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { Redis } from "ioredis";
 import { mapConcurrently } from "../../node/redis/commands/command.ts";
-import { waitForConvergence } from "../faults/harness/convergence.ts";
-import type { FaultNode } from "../faults/harness/fault-node.ts";
-import { slowDown } from "../faults/harness/node-disks.ts";
-import { between } from "../faults/harness/packet-filter.ts";
+import { waitForConvergence } from "../support/real/convergence.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { slowDown } from "../support/real/node-disks.ts";
+import { between } from "../support/real/packet-filter.ts";
 import { BalancedCluster } from "./harness/balanced-cluster.ts";
 import type { Mutant } from "./harness/mutants.ts";
 import { report, sized } from "./harness/run-size.ts";
-import { eventually } from "../unit/until.ts";
+import { eventually } from "../support/until.ts";
 
 const LOGOUTS = sized(200, 10_000);
 

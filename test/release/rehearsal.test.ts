@@ -6,9 +6,9 @@ import { mkdtempSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "nod
 import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
-import { projectFile, requireEnv } from "../kubernetes/harness/installed-operator.ts";
-import { kubectl, run } from "../kubernetes/harness/kubectl.ts";
-import { TestNamespace } from "../kubernetes/harness/test-namespace.ts";
+import { projectFile, requireEnv } from "../support/kubectl/installed-operator.ts";
+import { kubectl, run } from "../support/kubectl/kubectl.ts";
+import { TestNamespace } from "../support/kubectl/test-namespace.ts";
 
 const TIMEOUT_MS = 900_000;
 

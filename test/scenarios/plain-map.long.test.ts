@@ -1,6 +1,6 @@
-import { scaled } from "../property-defaults.ts";
-import { itBehavesLikeAPlainMap } from "./checked-bucket.ts";
-import { inVirtualTime } from "./virtual-cluster.ts";
+import { scaled } from "../support/property-defaults.ts";
+import { itBehavesLikeAPlainMap } from "../support/api/checked-bucket.ts";
+import { inVirtualTime } from "../support/virtual/virtual-cluster.ts";
 
 describe("each of many random sequences in virtual time", () =>
   itBehavesLikeAPlainMap({ sequences: scaled(8), steps: 400 }, inVirtualTime));

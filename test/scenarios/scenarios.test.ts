@@ -1,6 +1,6 @@
 import { rejects } from "node:assert/strict";
-import { parseScenarios, readScenarios, runScenario } from "./scenario.ts";
-import { inVirtualTime } from "./virtual-cluster.ts";
+import { parseScenarios, readScenarios, runScenario } from "../support/api/scenario.ts";
+import { inVirtualTime } from "../support/virtual/virtual-cluster.ts";
 
 describe("scenarios in virtual time", () => {
   for (const scenario of readScenarios())

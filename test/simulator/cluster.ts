@@ -51,13 +51,13 @@ import { bucketAndKey } from "./workload/bucket.ts";
 import { DotRegistry } from "./workload/dot-registry.ts";
 import { ExecutionLog } from "./workload/execution-log.ts";
 import { History } from "./workload/history.ts";
-import { EventLoop } from "./world/event-loop.ts";
-import { SeededRandom } from "./world/seeded-random.ts";
-import { emptyFile, toRowKey } from "./world/simulated-disk.ts";
-import { simulatedHash } from "./world/simulated-hash.ts";
-import { SimulatedHost } from "./world/simulated-host.ts";
-import { SimulatedNetwork } from "./world/simulated-network.ts";
-import type { Trace } from "./world/trace.ts";
+import { EventLoop } from "../support/virtual/world/event-loop.ts";
+import { SeededRandom } from "../support/seeded-random.ts";
+import { emptyFile, toRowKey } from "../support/virtual/world/simulated-disk.ts";
+import { simulatedHash } from "../support/virtual/world/simulated-hash.ts";
+import { SimulatedHost } from "../support/virtual/world/simulated-host.ts";
+import { SimulatedNetwork } from "../support/virtual/world/simulated-network.ts";
+import type { Trace } from "../support/virtual/world/trace.ts";
 
 /** See `ObservedKey`, which depends on this module. */
 interface CopyObserver {

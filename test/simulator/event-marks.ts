@@ -8,8 +8,8 @@ import { recordLimits } from "../../node/core/version/limits.ts";
 import type { KeyRecord } from "../../node/core/version/record.ts";
 import type { CoverageMarks, Mark } from "./coverage-marks.ts";
 import type { Scenario } from "./scenario.ts";
-import type { Changes } from "./world/simulated-disk.ts";
-import type { SimulatedHost } from "./world/simulated-host.ts";
+import type { Changes } from "../support/virtual/world/simulated-disk.ts";
+import type { SimulatedHost } from "../support/virtual/world/simulated-host.ts";
 
 /** Derives coverage marks from node events, hint commits and crashes. */
 

@@ -19,7 +19,7 @@ export const SEEDS_FOR_RARE_MARKS = 10_000;
 export interface ExplorationSummary {
   /** When the exploration finished, in ISO 8601. */
   readonly at: string;
-  /** The commit that was tested, from test/tree-commit.ts. */
+  /** The commit that was tested, from test/support/tree-commit.ts. */
   readonly commit: string;
   readonly firstSeed: number;
   /** The last seed that was requested. */

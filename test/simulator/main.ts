@@ -1,7 +1,7 @@
 import { randomInt } from "node:crypto";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { treeCommit } from "../tree-commit.ts";
+import { treeCommit } from "../support/tree-commit.ts";
 import { exploreInChildren, selectionOptions } from "./child-exploration.ts";
 import { ALL_PAIRS, type Pair } from "./combinations.ts";
 import { type Exploration, type ExplorationProgress, explore } from "./exploration.ts";

@@ -3,8 +3,8 @@ import { flagUnavailablePartitions } from "../../common/api/availability.ts";
 import { partitionOf, positionOf } from "../../node/core/ring/ring.ts";
 import { ScaleCluster } from "./scale-cluster.ts";
 import { BUCKET } from "./workload/bucket.ts";
-import { execute } from "./world/execute.ts";
-import { simulatedHash } from "./world/simulated-hash.ts";
+import { execute } from "../support/virtual/world/execute.ts";
+import { simulatedHash } from "../support/virtual/world/simulated-hash.ts";
 
 const NODES = 7;
 const PARTITIONS = 32;

@@ -5,8 +5,8 @@ import type { RingChangeChecker } from "./checkers/ring-changes.ts";
 import type { RingChecker } from "./checkers/rings.ts";
 import type { CoverageMarks } from "./coverage-marks.ts";
 import type { Scenario } from "./scenario.ts";
-import type { EventLoop } from "./world/event-loop.ts";
-import type { SimulatedHost } from "./world/simulated-host.ts";
+import type { EventLoop } from "../support/virtual/world/event-loop.ts";
+import type { SimulatedHost } from "../support/virtual/world/simulated-host.ts";
 
 interface ObservedCluster {
   readonly scenario: Scenario;

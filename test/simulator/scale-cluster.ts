@@ -5,10 +5,10 @@ import type { Ring } from "../../node/core/ring/ring.ts";
 import { KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings } from "../../node/core/settings.ts";
 import { nodeIdOf } from "./scenario.ts";
-import { EventLoop } from "./world/event-loop.ts";
-import { SeededRandom } from "./world/seeded-random.ts";
-import { SimulatedHost } from "./world/simulated-host.ts";
-import { type NetworkConditions, SimulatedNetwork } from "./world/simulated-network.ts";
+import { EventLoop } from "../support/virtual/world/event-loop.ts";
+import { SeededRandom } from "../support/seeded-random.ts";
+import { SimulatedHost } from "../support/virtual/world/simulated-host.ts";
+import { type NetworkConditions, SimulatedNetwork } from "../support/virtual/world/simulated-network.ts";
 
 /**
  * A large simulated cluster with default settings, three zones, no faults and no client traffic. It counts

@@ -4,7 +4,7 @@ import { ringDigest } from "../../node/core/ring/document.ts";
 import type { RingWithDigest, Ring } from "../../node/core/ring/ring.ts";
 import { type ScaleOptions, ScaleCluster, type Traffic, zoneOf } from "./scale-cluster.ts";
 import { nodeIdOf } from "./scenario.ts";
-import { simulatedHash } from "./world/simulated-hash.ts";
+import { simulatedHash } from "../support/virtual/world/simulated-hash.ts";
 
 /** Measures traffic and ring propagation times on a large simulated cluster. */
 

@@ -1,8 +1,8 @@
 import { type NodeId, parseNodeId } from "../../node/core/node-id.ts";
 import type { NodeSettings } from "../../node/core/settings.ts";
 import type { recordLimits } from "../../node/core/version/limits.ts";
-import { SeededRandom } from "./world/seeded-random.ts";
-import type { NetworkConditions } from "./world/simulated-network.ts";
+import { SeededRandom } from "../support/seeded-random.ts";
+import type { NetworkConditions } from "../support/virtual/world/simulated-network.ts";
 
 /**
  * Generates a scenario from a seed: the cluster, the network conditions, the workloads and the enabled fault

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { ddmin } from "./shrink.ts";
-import { scaled } from "../property-defaults.ts";
+import { scaled } from "../support/property-defaults.ts";
 
 describe("simulator: shrinking", () => {
   it("keeps exactly the items that the failure requires", async () => {

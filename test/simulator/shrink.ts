@@ -3,7 +3,7 @@ import type { Scenario } from "./scenario.ts";
 import type { Schedule, ScheduledFaults } from "./schedule.ts";
 import { type RunReport, simulate } from "./simulation.ts";
 import type { ScheduledOperation } from "./workload/history.ts";
-import type { NetworkConditions } from "./world/simulated-network.ts";
+import type { NetworkConditions } from "../support/virtual/world/simulated-network.ts";
 import type { ViolationKind } from "./violation.ts";
 
 /**

@@ -3,7 +3,7 @@ import { recordLimits } from "../../node/core/version/limits.ts";
 import { findLeak } from "./checkers/admission.ts";
 import { ExecutionChecker } from "./checkers/executions.ts";
 import type { VerdictCounts } from "./checkers/verdicts.ts";
-import { checkRecords } from "./checkers/record-invariants.ts";
+import { checkRecords } from "../support/virtual/record-invariants.ts";
 import { Cluster } from "./cluster.ts";
 import type { Pair } from "./combinations.ts";
 import { CoverageMarks } from "./coverage-marks.ts";
@@ -38,7 +38,7 @@ import type { ScheduledOperation } from "./workload/history.ts";
 import { lwwClients } from "./workload/lww-clients.ts";
 import { Watchers } from "./workload/watchers.ts";
 import { allOf, type Workload } from "./workload/workload.ts";
-import { Trace } from "./world/trace.ts";
+import { Trace } from "../support/virtual/world/trace.ts";
 
 /** Runs one simulation: the workloads of a scenario together under its faults, and then its phases one by one. */
 

@@ -2,8 +2,8 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
-import { projectFile, requireEnv } from "../kubernetes/harness/installed-operator.ts";
-import { kubectl, run } from "../kubernetes/harness/kubectl.ts";
+import { projectFile, requireEnv } from "../support/kubectl/installed-operator.ts";
+import { kubectl, run } from "../support/kubectl/kubectl.ts";
 
 const TIMEOUT_MS = 900_000;
 

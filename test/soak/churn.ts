@@ -2,7 +2,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { AssertionError, expect } from "chai";
 import type { Redis } from "ioredis";
 import type { DynamoClient } from "../../client/client.ts";
-import { eventually } from "../unit/until.ts";
+import { eventually } from "../support/until.ts";
 
 /** This bucket needs a change feed. */
 export const DEVICES = "devices.lww";

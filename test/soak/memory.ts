@@ -1,10 +1,10 @@
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
-import type { FaultNode } from "../faults/harness/fault-node.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
 
 /**
  * Accounts for a node's resident memory by owner. The kernel knows which pages are resident, V8 knows its heaps
- * (heap-probe.cjs), and malloc knows what it has handed out (faults/harness/malloc-probe.c).
+ * (heap-probe.cjs), and malloc knows what it has handed out (support/real/malloc-probe.c).
  */
 
 const MIB = 1024 ** 2;

@@ -1,6 +1,6 @@
 import { median } from "../../bench/median.ts";
 import { CHART_STYLE, formatInteger, svgText } from "../../bench/report.ts";
-import type { FaultNode } from "../faults/harness/fault-node.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
 import { heapMibOf, residentMemoryOf } from "./memory.ts";
 
 /** What the soak test measures, how fast that grows, and its chart. */

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "chai";
-import { treeCommit } from "../tree-commit.ts";
+import { treeCommit } from "../support/tree-commit.ts";
 
 describe("treeCommit", () => {
   let directory = "";

@@ -3,10 +3,10 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { median } from "../../bench/median.ts";
 import { DynamoClient } from "../../client/client.ts";
-import { ChangingCluster } from "../faults/changing-cluster.ts";
-import type { FaultNode } from "../faults/harness/fault-node.ts";
+import { ChangingCluster } from "../support/load/changing-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
 import { BulkClient } from "./bulk-client.ts";
-import { eventually } from "../unit/until.ts";
+import { eventually } from "../support/until.ts";
 
 const ITEMS = 100_000;
 const FEW_ITEMS = 1_000;

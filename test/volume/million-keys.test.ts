@@ -3,8 +3,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 import { expect } from "chai";
 import { AdminClient } from "../../client/admin.ts";
-import { FaultCluster } from "../faults/harness/fault-cluster.ts";
-import { fetchRing } from "../faults/harness/ring-change-load.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import { fetchRing } from "../support/load/ring-change-load.ts";
 import { BulkClient } from "./bulk-client.ts";
 import type { LoadJob } from "./other-clients.ts";
 

@@ -2,9 +2,9 @@ import { statSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { FaultCluster } from "../faults/harness/fault-cluster.ts";
-import type { FaultNode } from "../faults/harness/fault-node.ts";
-import { countStoredRows } from "../faults/stored-rows.ts";
+import { FaultCluster } from "../support/real/fault-cluster.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
+import { countStoredRows } from "../support/real/stored-rows.ts";
 import { BATCH_OPERATIONS, BATCHES_PER_NODE, BulkClient, indexesOf, inParallel } from "./bulk-client.ts";
 
 const SESSIONS = 1_000_000;

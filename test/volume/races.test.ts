@@ -1,7 +1,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { AdminReplica } from "../../common/api/replicas.ts";
-import { expectCode, LocalClusterHarness } from "../integration/local-cluster-harness.ts";
+import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { BATCH_OPERATIONS, BulkClient, indexesOf, inParallel } from "./bulk-client.ts";
 
 const LOGOUTS = 10_000;

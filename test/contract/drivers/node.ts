@@ -1,7 +1,7 @@
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { DynamoClient, DynamoError } from "../../../client/client.ts";
-import type { Command, Reply } from "../driver.ts";
+import type { Command, Reply } from "../../support/clients/driver.ts";
 
 /** The driver of the Node.js client. See ../driver.ts. */
 

@@ -1,9 +1,9 @@
 import { execFileSync } from "node:child_process";
 import { connect, createServer, type Socket } from "node:net";
-import { assertPrivateNetwork } from "../../private-network.ts";
-import { type FaultNode, PORTS } from "./fault-node.ts";
+import { assertPrivateNetwork } from "../../support/private-network.ts";
+import { type FaultNode, PORTS } from "../../support/real/fault-node.ts";
 import type { Heal } from "./fault.ts";
-import { runNft } from "./packet-filter.ts";
+import { runNft } from "../../support/real/packet-filter.ts";
 
 /** Links between nodes that work, but badly. Clients connect from 127.0.0.1, so they are not affected. */
 const NODES = "127.0.1.0/24";

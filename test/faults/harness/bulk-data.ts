@@ -8,7 +8,7 @@ import { TreeWriter } from "../../../node/core/storage/merkle/tree.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
 import { emptyRecord, put } from "../../../node/core/version/record.ts";
 import { type ActorId, emptyVectorClock } from "../../../node/core/version/vector-clock.ts";
-import type { FaultNode } from "./fault-node.ts";
+import type { FaultNode } from "../../support/real/fault-node.ts";
 
 /** Builds a large data.db offline, which is many times faster than writing its keys through a cluster. */
 

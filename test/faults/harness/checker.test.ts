@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { checkObservation, type Observation, type Violation } from "./checker.ts";
-import type { Write } from "./history.ts";
+import { checkObservation, type Observation, type Violation } from "../../support/load/checker.ts";
+import type { Write } from "../../support/load/history.ts";
 
 function write(id: string, fields: Partial<Write> = {}): Write {
   return {

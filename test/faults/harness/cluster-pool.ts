@@ -1,5 +1,5 @@
 import type { Scenario } from "./catalog/all-faults.ts";
-import { type ClusterSize, type Disks, FaultCluster } from "./fault-cluster.ts";
+import { type ClusterSize, type Disks, FaultCluster } from "../../support/real/fault-cluster.ts";
 
 /**
  * Shares one cluster between runs, because a production cluster also sees many faults in sequence and because

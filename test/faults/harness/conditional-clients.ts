@@ -4,9 +4,9 @@ import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import type { Redis } from "ioredis";
 import { ATTEMPT_HEADER, FIRST_SENT_HEADER, REQUEST_ID_HEADER } from "../../../common/api/http.ts";
-import type { FaultCluster } from "./fault-cluster.ts";
-import type { FaultNode } from "./fault-node.ts";
-import { openRedis } from "./redis-client.ts";
+import type { FaultCluster } from "../../support/real/fault-cluster.ts";
+import type { FaultNode } from "../../support/real/fault-node.ts";
+import { openRedis } from "../../support/api/redis-client.ts";
 
 /** Clients that send conditional requests to random members, and record one history for each key. */
 

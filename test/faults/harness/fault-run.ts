@@ -2,13 +2,13 @@ import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { type Scenario, scenarioName } from "./catalog/all-faults.ts";
-import type { Violation } from "./checker.ts";
-import { compareReplicas, waitForConvergence } from "./convergence.ts";
-import type { FaultCluster } from "./fault-cluster.ts";
-import { FaultLoad } from "./fault-load.ts";
-import type { SideSummary } from "./operation-log.ts";
-import { RingChangeLoad, type RingChangeResult } from "./ring-change-load.ts";
-import type { ReadChecker } from "./workloads/workload.ts";
+import type { Violation } from "../../support/load/checker.ts";
+import { compareReplicas, waitForConvergence } from "../../support/real/convergence.ts";
+import type { FaultCluster } from "../../support/real/fault-cluster.ts";
+import { FaultLoad } from "../../support/load/fault-load.ts";
+import type { SideSummary } from "../../support/load/operation-log.ts";
+import { RingChangeLoad, type RingChangeResult } from "../../support/load/ring-change-load.ts";
+import type { ReadChecker } from "../../support/load/workloads/workload.ts";
 
 /**
  * Runs one scenario once. The load runs before, during and after the fault and then stops. Keys are read back

@@ -1,5 +1,5 @@
-import type { Disks, FaultCluster } from "./fault-cluster.ts";
-import type { FaultLoad, Side } from "./fault-load.ts";
+import type { Disks, FaultCluster } from "../../support/real/fault-cluster.ts";
+import type { FaultLoad, Side } from "../../support/load/fault-load.ts";
 
 /**
  * A fault that can be injected into a running cluster and then healed, like a Jepsen nemesis. The load, the

@@ -4,8 +4,8 @@ import type { LocalNode } from "../../../cli/local/layout.ts";
 import { DynamoClient } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import { mapConcurrently } from "../../../node/redis/commands/command.ts";
-import type { Backup } from "./backup-load.ts";
-import type { Violation } from "./checker.ts";
+import type { Backup } from "../../support/load/backup-load.ts";
+import type { Violation } from "../../support/load/checker.ts";
 import {
   type Call,
   checkElements,
@@ -14,11 +14,17 @@ import {
   type ElementsRead,
   expectedState,
   type Interval,
-} from "./elements.ts";
-import type { Operation, OperationLog } from "./operation-log.ts";
-import { openRedis } from "./redis-client.ts";
-import { type Connection, elementName, type Feature, features, REDIS_BUCKET } from "./workloads/features.ts";
-import { eventually } from "../../unit/until.ts";
+} from "../../support/load/elements.ts";
+import type { Operation, OperationLog } from "../../support/load/operation-log.ts";
+import { openRedis } from "../../support/api/redis-client.ts";
+import {
+  type Connection,
+  elementName,
+  type Feature,
+  features,
+  REDIS_BUCKET,
+} from "../../support/load/workloads/features.ts";
+import { eventually } from "../../support/until.ts";
 
 /**
  * The clients of the mixed run that use documents, items, expiry and Redis. Each node has its own clients, so

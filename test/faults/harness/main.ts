@@ -1,14 +1,14 @@
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
-import { enterPrivateNetwork } from "../../private-network.ts";
-import { treeCommit } from "../../tree-commit.ts";
+import { enterPrivateNetwork } from "../../support/private-network.ts";
+import { treeCommit } from "../../support/tree-commit.ts";
 import { allScenarios, allFaults, type Scenario, scenarioName } from "./catalog/all-faults.ts";
 import { ClusterPool } from "./cluster-pool.ts";
 import { runScenario } from "./fault-run.ts";
 import { runMixed } from "./mixed-run.ts";
-import { quantileMs } from "./operation-log.ts";
-import { writeReliabilityPage } from "./reliability-page.ts";
+import { quantileMs } from "../../support/load/operation-log.ts";
+import { writeReliabilityPage } from "../../../docs/reliability-page.ts";
 import { ResultsFile, type StoredResult, totals, writeFaultSummary } from "./results.ts";
 import { SeededRandom } from "./seeded-random.ts";
 

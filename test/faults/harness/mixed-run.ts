@@ -2,15 +2,15 @@ import { setTimeout as pause } from "node:timers/promises";
 import { awaitHints } from "../../../cli/backup/completeness.ts";
 import type { AdminQuotas } from "../../../common/api/admin.ts";
 import type { AdminCluster } from "../../../common/api/cluster.ts";
-import { BackupLoad, readBackup } from "./backup-load.ts";
+import { BackupLoad, readBackup } from "../../support/load/backup-load.ts";
 import { allFaults } from "./catalog/all-faults.ts";
 import { wipeIfCorrupt } from "./catalog/disks.ts";
 import { none } from "./catalog/processes.ts";
-import type { Violation } from "./checker.ts";
-import { checkRingSettled } from "./convergence.ts";
-import { FaultCluster } from "./fault-cluster.ts";
-import { FaultLoad } from "./fault-load.ts";
-import type { FaultNode } from "./fault-node.ts";
+import type { Violation } from "../../support/load/checker.ts";
+import { checkRingSettled } from "../../support/real/convergence.ts";
+import { FaultCluster } from "../../support/real/fault-cluster.ts";
+import { FaultLoad } from "../../support/load/fault-load.ts";
+import type { FaultNode } from "../../support/real/fault-node.ts";
 import {
   type Analysis,
   analyze,
@@ -22,10 +22,10 @@ import {
 } from "./fault-run.ts";
 import type { Fault } from "./fault.ts";
 import { FeatureLoad } from "./feature-load.ts";
-import { RingChangeLoad } from "./ring-change-load.ts";
+import { RingChangeLoad } from "../../support/load/ring-change-load.ts";
 import type { SeededRandom } from "./seeded-random.ts";
-import { BUCKET, BUCKETS } from "./workloads/features.ts";
-import { eventually } from "../../unit/until.ts";
+import { BUCKET, BUCKETS } from "../../support/load/workloads/features.ts";
+import { eventually } from "../../support/until.ts";
 
 /**
  * Tests the features against each other. One cluster serves plain keys, documents, items, expiring values and

@@ -1,6 +1,6 @@
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { expect } from "chai";
-import { between, PacketFilter } from "./packet-filter.ts";
+import { between, PacketFilter } from "../../support/real/packet-filter.ts";
 
 const [A, B, C] = ["127.0.2.1", "127.0.2.2", "127.0.2.3"] as const;
 const PORT = 6_500;

@@ -4,7 +4,7 @@ import path from "node:path";
 import type { RunResult, WorkloadResult } from "./fault-run.ts";
 
 export interface StoredResult extends RunResult {
-  /** The commit that was tested, from test/tree-commit.ts. */
+  /** The commit that was tested, from test/support/tree-commit.ts. */
   readonly commit: string;
 }
 

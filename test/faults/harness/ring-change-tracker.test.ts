@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import type { AdminRing } from "../../../common/api/admin.ts";
-import { pickRandomChange, MIN_MEMBERS } from "./ring-change-load.ts";
+import { pickRandomChange, MIN_MEMBERS } from "../../support/load/ring-change-load.ts";
 import { SeededRandom } from "./seeded-random.ts";
-import { RingChangeTracker } from "./ring-change-tracker.ts";
+import { RingChangeTracker } from "../../support/load/ring-change-tracker.ts";
 
 type Members = Readonly<Record<string, "active" | "joining" | "leaving">>;
 

@@ -5,7 +5,7 @@
  */
 import net from "node:net";
 import tls from "node:tls";
-import { clientHello } from "../../certificates.ts";
+import { clientHello } from "../../support/certificates.ts";
 
 export interface Attack {
   readonly httpPort: number;

@@ -1,15 +1,21 @@
 import { expect } from "chai";
 import { DynamoError } from "../../../client/errors.ts";
-import { checkBackedUp, type Violation } from "./checker.ts";
-import type { SessionRead } from "./client-session.ts";
-import { type Call, checkElements, checkOrder, type ElementsRead, type Interval } from "./elements.ts";
-import { decodeFaultValue, encodeFaultValue } from "./fault-value.ts";
+import { checkBackedUp, type Violation } from "../../support/load/checker.ts";
+import type { SessionRead } from "../../support/load/client-session.ts";
+import {
+  type Call,
+  checkElements,
+  checkOrder,
+  type ElementsRead,
+  type Interval,
+} from "../../support/load/elements.ts";
+import { decodeFaultValue, encodeFaultValue } from "../../support/load/fault-value.ts";
 import { isUnavailability } from "./feature-load.ts";
-import { History, type Write } from "./history.ts";
+import { History, type Write } from "../../support/load/history.ts";
 import { findGaps } from "./mixed-run.ts";
-import { checkCounter } from "./workloads/counter.ts";
-import { counterElements, elementName } from "./workloads/features.ts";
-import { HotKeys, ReadChecker } from "./workloads/workload.ts";
+import { checkCounter } from "../../support/load/workloads/counter.ts";
+import { counterElements, elementName } from "../../support/load/workloads/features.ts";
+import { HotKeys, ReadChecker } from "../../support/load/workloads/workload.ts";
 
 function kinds(violations: readonly Violation[]): string[] {
   return violations.map(({ kind }) => kind);

@@ -6,7 +6,7 @@ import { Entry, Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import { keyOf } from "../../../client/options.ts";
 import { encodeValue, type Value } from "../../../client/value.ts";
-import type { CaseJob, ClientRunner, Content, Step } from "./client-case.ts";
+import type { CaseJob, ClientRunner, Content, Step } from "../../support/clients/client-case.ts";
 
 export class TypeScriptRunner implements ClientRunner {
   readonly language = "TypeScript";

@@ -1,4 +1,4 @@
-import { kubectl } from "./kubectl.ts";
+import { kubectl } from "../../support/kubectl/kubectl.ts";
 
 /** Returns the first three zones of the hosts. */
 export async function listZones(): Promise<string[]> {

@@ -7,11 +7,11 @@ import { readFile } from "node:fs/promises";
 import type { V1Secret, V1Service } from "@kubernetes/client-node";
 
 import { CONTAINER_SECRET_FILE } from "../../../common/api/deployment.ts";
-import { readLog } from "../harness/api-reader.ts";
-import { testImage } from "../harness/installed-operator.ts";
-import { run, type RunOptions } from "../harness/kubectl.ts";
-import type { TestNamespace } from "../harness/test-namespace.ts";
-import { until } from "../harness/until.ts";
+import { readLog } from "../../support/kubectl/api-reader.ts";
+import { testImage } from "../../support/kubectl/installed-operator.ts";
+import { run, type RunOptions } from "../../support/kubectl/kubectl.ts";
+import type { TestNamespace } from "../../support/kubectl/test-namespace.ts";
+import { until } from "../../support/kubectl/until.ts";
 import type { LoadReport } from "./steady-load.ts";
 
 const LOAD_DIRECTORY = "/app/dist/test/kubernetes/workload";

@@ -3,7 +3,7 @@
  */
 import { readFileSync } from "node:fs";
 
-import { requireEnv, projectFile } from "../harness/installed-operator.ts";
+import { requireEnv, projectFile } from "../../support/kubectl/installed-operator.ts";
 import type { ShellPod } from "./pods.ts";
 
 export const SHOP = "/tmp/shop";

@@ -2,12 +2,12 @@ import { writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Redis } from "ioredis";
 import { ENV } from "../../../common/api/deployment.ts";
-import { FaultCluster } from "../../faults/harness/fault-cluster.ts";
-import { type FaultNode, PORTS } from "../../faults/harness/fault-node.ts";
-import { between, type CutMode } from "../../faults/harness/packet-filter.ts";
-import { openRedis } from "../../faults/harness/redis-client.ts";
+import { FaultCluster } from "../../support/real/fault-cluster.ts";
+import { type FaultNode, PORTS } from "../../support/real/fault-node.ts";
+import { between, type CutMode } from "../../support/real/packet-filter.ts";
+import { openRedis } from "../../support/api/redis-client.ts";
 import { type Command, Program } from "./programs.ts";
-import { eventually } from "../../unit/until.ts";
+import { eventually } from "../../support/until.ts";
 
 const BALANCER = "127.0.0.1:6379";
 export const REDIS_URL = `redis://${BALANCER}`;

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { waitForConvergence } from "../../faults/harness/convergence.ts";
+import { waitForConvergence } from "../../support/real/convergence.ts";
 import type { BalancedCluster } from "./balanced-cluster.ts";
 import { SHOPS } from "./frameworks.ts";
 import { report } from "./run-size.ts";

@@ -2,9 +2,9 @@ import type { DynamoNode } from "../../../node/core/node.ts";
 import { isRejection } from "../../../node/core/requests/admission.ts";
 import type { Caller, Request, Result } from "../../../node/core/requests/operations.ts";
 import type { CoverageMarks } from "../coverage-marks.ts";
-import type { EventLoop } from "../world/event-loop.ts";
-import { userNamed } from "../world/execute.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { EventLoop } from "../../support/virtual/world/event-loop.ts";
+import { userNamed } from "../../support/virtual/world/execute.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 
 /**
  * Checks admission control. To the other checkers, a rejection is an error that promises no effect

@@ -2,8 +2,8 @@ import type { NodeId } from "../../../node/core/node-id.ts";
 import type { CoreEvent } from "../../../node/core/ports/events.ts";
 import type { PreferenceList } from "../../../node/core/ring/ring.ts";
 import { type VectorClock, emptyVectorClock, includes } from "../../../node/core/version/vector-clock.ts";
-import type { Changes } from "../world/simulated-disk.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { Changes } from "../../support/virtual/world/simulated-disk.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
 import { decodeValidRecord } from "./valid-record.ts";
 

@@ -3,7 +3,7 @@ import type { CoreEvent } from "../../../node/core/ports/events.ts";
 import type { RecordCache } from "../../../node/core/storage/cache.ts";
 import type { StoreClient } from "../../../node/core/storage/client.ts";
 import { isPartial } from "../../../node/core/storage/rows.ts";
-import { type SimulatedDisk, toRowKey } from "../world/simulated-disk.ts";
+import { type SimulatedDisk, toRowKey } from "../../support/virtual/world/simulated-disk.ts";
 import { decodeValidRecord } from "./valid-record.ts";
 
 /**

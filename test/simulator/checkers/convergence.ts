@@ -4,9 +4,9 @@ import { HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../../../node/cor
 import { TreeReader } from "../../../node/core/storage/merkle/tree.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
 import type { Cluster } from "../cluster.ts";
-import type { DatabaseFile } from "../world/simulated-disk.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
-import { treeOnDisk } from "../world/simulated-tree.ts";
+import type { DatabaseFile } from "../../support/virtual/world/simulated-disk.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
+import { treeOnDisk } from "../../support/virtual/world/simulated-tree.ts";
 import { rowKeyFor } from "./durable-records.ts";
 import { hintOwners, countPendingHints } from "./hints.ts";
 import { decodeValidRecord } from "./valid-record.ts";

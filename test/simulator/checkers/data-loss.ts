@@ -3,8 +3,8 @@ import type { NodeId } from "../../../node/core/node-id.ts";
 import type { PreferenceList } from "../../../node/core/ring/ring.ts";
 import { isIntact } from "../../../node/core/storage/rows.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
 
 export interface DataLossCheckerDeps {

@@ -6,8 +6,8 @@ import {
   includes,
   join,
 } from "../../../node/core/version/vector-clock.ts";
-import type { Changes } from "../world/simulated-disk.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { Changes } from "../../support/virtual/world/simulated-disk.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { decodeValidRecord } from "./valid-record.ts";
 
 export interface DroppedRowCheckerDeps {

@@ -2,9 +2,9 @@ import { positionOf } from "../../../node/core/ring/ring.ts";
 import { emptyRecord, type KeyRecord, merge } from "../../../node/core/version/record.ts";
 import { join } from "../../../node/core/version/vector-clock.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
-import { type DatabaseFile, toRowKey } from "../world/simulated-disk.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import { type DatabaseFile, toRowKey } from "../../support/virtual/world/simulated-disk.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { decodeValidRecord } from "./valid-record.ts";
 
 /** Reads replicas and hints directly from the simulated disks. */

@@ -21,8 +21,8 @@ import {
 import type { Cluster } from "../cluster.ts";
 import { keyText } from "../workload/bucket.ts";
 import { formatDot, type KnownDot } from "../workload/dot-registry.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
 import { captureReadGuarantee, hasNewRing, type ReadGuarantee } from "./reads.ts";
 import { decodeValidRecord } from "./valid-record.ts";

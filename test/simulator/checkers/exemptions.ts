@@ -2,7 +2,7 @@ import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
 import { merge } from "../../../node/core/version/record.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { rowKeyFor } from "./durable-records.ts";
 import type { Excuse } from "./excuses.ts";
 import { decodeValidRecord } from "./valid-record.ts";

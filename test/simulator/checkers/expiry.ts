@@ -11,11 +11,11 @@ import {
 } from "../../../node/core/version/vector-clock.ts";
 import { formatDot } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
-import type { DatabaseFile } from "../world/simulated-disk.ts";
-import type { Changes } from "../world/simulated-disk.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
-import { treeOnDisk } from "../world/simulated-tree.ts";
-import { WALL_ORIGIN_MS } from "../world/skewed-clock.ts";
+import type { DatabaseFile } from "../../support/virtual/world/simulated-disk.ts";
+import type { Changes } from "../../support/virtual/world/simulated-disk.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
+import { treeOnDisk } from "../../support/virtual/world/simulated-tree.ts";
+import { WALL_ORIGIN_MS } from "../../support/virtual/world/skewed-clock.ts";
 import { decodeValidRecord } from "./valid-record.ts";
 
 export interface ExpiryCheckerDeps {

@@ -1,6 +1,6 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { ViolationKind } from "../violation.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 
 /**
  * Checks failure detection against the messages that each process actually received. Time is measured on a

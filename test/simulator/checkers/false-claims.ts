@@ -1,8 +1,8 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { LossReason } from "../../../node/core/ports/events.ts";
 import { KIND } from "../../../node/core/rpc/messages.ts";
-import type { Incarnation } from "../world/incarnation.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { Incarnation } from "../../support/virtual/world/incarnation.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 
 /**
  * Checks that a single node's false claim never makes another node stop serving or quarantine its data. A

@@ -5,7 +5,7 @@ import {
   entryVersionOf,
 } from "../../../node/core/membership/member-table.ts";
 import type { Violation } from "../violation.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 
 /** Checks that a process only ever replaces its gossip entry for a node with a newer version. */
 export class GossipChecker {

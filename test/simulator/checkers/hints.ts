@@ -3,8 +3,8 @@ import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { isMarker } from "../../../node/core/storage/rows.ts";
 import type { KeyRecord } from "../../../node/core/version/record.ts";
 import { emptyVectorClock, includes, join } from "../../../node/core/version/vector-clock.ts";
-import type { Changes } from "../world/simulated-disk.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { Changes } from "../../support/virtual/world/simulated-disk.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { decodeValidRecord } from "./valid-record.ts";
 
 export interface HintCheckerDeps {

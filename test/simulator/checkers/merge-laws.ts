@@ -6,7 +6,7 @@ import { applyGc } from "../../../node/core/version/gc.ts";
 import { isTombstone, type KeyRecord, merge, removableAt } from "../../../node/core/version/record.ts";
 import { stripSuperseded } from "../../../node/core/version/superseded.ts";
 import { keyText } from "../workload/bucket.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 
 const MAX_SAMPLES = 30;
 /** Records that were written at about the same time are the most likely to be concurrent. */

@@ -1,6 +1,6 @@
 import type { Acceptor } from "../../../node/core/coordinator/conditional/acceptor.ts";
 import { type Ballot, compareBallots, maxBallot, NO_BALLOT } from "../../../node/core/version/consensus.ts";
-import { toRowKey } from "../world/simulated-disk.ts";
+import { toRowKey } from "../../support/virtual/world/simulated-disk.ts";
 
 /**
  * C7: an acceptor grants no ballot below one that it had granted for the key when the request arrived. A client would

@@ -1,7 +1,7 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import { covers, type Dot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
 import { type KnownDot, formatDot } from "../workload/dot-registry.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { readDurableRecords } from "./durable-records.ts";
 
 export interface RingChangeCheckerDeps {

@@ -7,7 +7,7 @@ import type { Cluster } from "../cluster.ts";
 import { bucketAndKey, keyText } from "../workload/bucket.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { ReceivedContext } from "../workload/history.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
 import { mergeAllReplicas, readDurableRecords, rowKeyFor } from "./durable-records.ts";
 import { checkRead, hasOwnerLostData, type ReadGuarantee, captureReadGuarantee } from "./reads.ts";
 

@@ -2,7 +2,7 @@ import type { StoredRow } from "../../../node/core/ports/database.ts";
 import { isMarker, verifiedDigest } from "../../../node/core/storage/rows.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
 import type { KeyRecord } from "../../../node/core/version/record.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
 
 /** Caches decoded records by row. This is safe because a file replaces rows and never mutates them. */
 const decodeCache = new WeakMap<StoredRow, { readonly record: KeyRecord | undefined }>();

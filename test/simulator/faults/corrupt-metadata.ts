@@ -3,11 +3,11 @@ import { AckLog, decodeAckLog, encodeAckLog } from "../../../node/core/repair/re
 import { decodeIdentity, encodeIdentity } from "../../../node/core/storage/identity-codec.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Scenario } from "../scenario.ts";
-import { SeededRandom } from "../world/seeded-random.ts";
-import type { DatabaseFile } from "../world/simulated-disk.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
-import { treeOnDisk } from "../world/simulated-tree.ts";
+import { SeededRandom } from "../../support/seeded-random.ts";
+import type { DatabaseFile } from "../../support/virtual/world/simulated-disk.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
+import { treeOnDisk } from "../../support/virtual/world/simulated-tree.ts";
 
 /**
  * A fault that restarts a node with corrupt metadata. The `…_bit` variants are detected by a checksum. The

@@ -5,9 +5,9 @@ import { rowKeyFor } from "../checkers/durable-records.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Disaster } from "../scenario.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
-import { execute } from "../world/execute.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import type { FaultExecutor } from "./fault-executor.ts";
 import { OnCall } from "./on-call.ts";
 

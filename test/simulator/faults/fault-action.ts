@@ -1,6 +1,6 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import { DESTRUCTIVE_FAULTS, type FaultKind, ROUND_FAULT_KINDS, type Scenario } from "../scenario.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 import { type CorruptMetadata, generateCorruptMetadata } from "./corrupt-metadata.ts";
 
 /**

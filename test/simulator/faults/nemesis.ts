@@ -2,8 +2,8 @@ import type { Cluster } from "../cluster.ts";
 import type { RoundStep } from "../round-observer.ts";
 import type { Scenario } from "../scenario.ts";
 import type { ScheduledFaults } from "../schedule.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { Disasters } from "./disasters.ts";
 import {
   type CommitCrash,

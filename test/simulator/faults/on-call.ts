@@ -5,7 +5,7 @@ import { departedOf, type Ring, survivorsOf } from "../../../node/core/ring/ring
 import { forgottenOf } from "../checkers/lost-nodes.ts";
 import type { Cluster } from "../cluster.ts";
 import { callNode } from "../workload/client-link.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 
 /** Once all other faults have stopped, some ring must be decided in this time, and this many must be enough. */
 const [STALL_LIMIT_MS, MAX_EPOCHS] = [240_000, 60];

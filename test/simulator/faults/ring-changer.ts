@@ -2,7 +2,7 @@ import type { NodeId } from "../../../node/core/node-id.ts";
 import type { SubmittedChange } from "../../../node/core/reconfig/changes.ts";
 import type { Ring } from "../../../node/core/ring/ring.ts";
 import type { Cluster } from "../cluster.ts";
-import { SeededRandom } from "../world/seeded-random.ts";
+import { SeededRandom } from "../../support/seeded-random.ts";
 
 /**
  * Requests membership changes. Like an administrator or the operator, it plans each one from the receiving

@@ -1,6 +1,6 @@
 import type { RoundStep } from "../round-observer.ts";
 import type { FaultKind, Scenario } from "../scenario.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 import type { FaultAction } from "./fault-action.ts";
 
 /**

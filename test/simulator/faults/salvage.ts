@@ -2,11 +2,11 @@ import type { DatabaseName } from "../../../node/core/ports/database.ts";
 import { checkRow } from "../../../node/core/storage/rows.ts";
 import { Salvage } from "../../../node/core/storage/salvage.ts";
 import type { Cluster } from "../cluster.ts";
-import { ImmediateDatabase } from "../world/immediate-database.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
-import { simulatedHash as hash } from "../world/simulated-hash.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
-import { treeOnDisk } from "../world/simulated-tree.ts";
+import { ImmediateDatabase } from "../../support/virtual/world/immediate-database.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
+import { simulatedHash as hash } from "../../support/virtual/world/simulated-hash.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
+import { treeOnDisk } from "../../support/virtual/world/simulated-tree.ts";
 
 /**
  * Salvages a database of a host that is down, without the `unreadable` rows. Half of the time, the index has lost

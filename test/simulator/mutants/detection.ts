@@ -13,7 +13,7 @@ export interface Detection {
   readonly caughtBy: string;
   /** The number of seeds that ran. */
   readonly seedsTried: number;
-  /** The commit that the mutant was applied to, from test/tree-commit.ts. */
+  /** The commit that the mutant was applied to, from test/support/tree-commit.ts. */
   readonly commit: string;
 }
 

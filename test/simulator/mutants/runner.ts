@@ -2,7 +2,7 @@ import { spawn } from "node:child_process";
 import { existsSync } from "node:fs";
 import { basename, join } from "node:path";
 import { text as readText } from "node:stream/consumers";
-import { treeCommit } from "../../tree-commit.ts";
+import { treeCommit } from "../../support/tree-commit.ts";
 import { exploreInChild } from "../child-exploration.ts";
 import type { ExplorationProgress } from "../exploration.ts";
 import { generateScenario } from "../scenario.ts";

@@ -8,8 +8,8 @@ import {
   PERMISSIONS,
 } from "../../../node/core/auth/acl.ts";
 import type { Cluster } from "../cluster.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { reconnect } from "./settle.ts";
 
 /** The ACL phase: nodes change the ACL while they cannot reach each other. */

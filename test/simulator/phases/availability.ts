@@ -9,11 +9,11 @@ import { generateChange } from "../faults/ring-changer.ts";
 import { BUCKET, LATEST_BUCKET } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { encodeValue } from "../workload/written-value.ts";
-import { execute } from "../world/execute.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
-import { type DatabaseFile, toRowKey } from "../world/simulated-disk.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
+import { type DatabaseFile, toRowKey } from "../../support/virtual/world/simulated-disk.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { convergenceLimitMs } from "./converge.ts";
 import { reconnect, removeLimits } from "./settle.ts";
 

@@ -8,7 +8,7 @@ import { CONDITIONAL_PREFIX } from "../workload/bucket.ts";
 import { checkRemoved, judgeLinearizable } from "../workload/conditional-clients.ts";
 import { type Answer, type Command, get, plainPut, put, remove } from "../workload/conditional-commands.ts";
 import { ConditionalHistory } from "../workload/conditional-history.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { awaitConvergence } from "./converge.ts";
 import { reconnect, removeLimits } from "./settle.ts";
 

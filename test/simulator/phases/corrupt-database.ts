@@ -6,10 +6,10 @@ import { salvageWithout } from "../faults/salvage.ts";
 import { hasFeature } from "../scenario.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
-import { execute } from "../world/execute.ts";
-import { toRowKey } from "../world/simulated-disk.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import { toRowKey } from "../../support/virtual/world/simulated-disk.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { reconnect } from "./settle.ts";
 
 const OBSERVED_MS = 6_000;

@@ -5,8 +5,8 @@ import type { Cluster } from "../cluster.ts";
 import { FaultExecutor } from "../faults/fault-executor.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
-import { execute } from "../world/execute.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
 import { awaitConvergence } from "./converge.ts";
 import { reconnect, removeLimits } from "./settle.ts";
 

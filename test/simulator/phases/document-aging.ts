@@ -4,7 +4,7 @@ import { hasClockJumped } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import { DOCUMENT_PREFIX } from "../workload/bucket.ts";
 import { DocumentClients, SPLIT_MIXES } from "../workload/document-clients.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 import { awaitConvergence } from "./converge.ts";
 import { reconnect, removeLimits } from "./settle.ts";
 

@@ -8,7 +8,7 @@ import type { Cluster } from "../cluster.ts";
 import { FaultExecutor } from "../faults/fault-executor.ts";
 import { BUCKET, bucketAndKey } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
-import { execute } from "../world/execute.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
 import { awaitConvergence } from "./converge.ts";
 import { checkGarbageRemoved } from "./garbage.ts";
 import { reconnect } from "./settle.ts";

@@ -8,9 +8,9 @@ import { FaultExecutor } from "../faults/fault-executor.ts";
 import { TOMBSTONE_GC_GRACE_MS } from "../scenario.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { encodeValue } from "../workload/written-value.ts";
-import { execute } from "../world/execute.ts";
-import { toRowKey } from "../world/simulated-disk.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import { toRowKey } from "../../support/virtual/world/simulated-disk.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { awaitConvergence } from "./converge.ts";
 import { reconnect, removeLimits } from "./settle.ts";
 

@@ -4,7 +4,7 @@ import type { FaultAction } from "../faults/fault-action.ts";
 import { FaultExecutor } from "../faults/fault-executor.ts";
 import { LWW_PREFIX } from "../workload/bucket.ts";
 import { LwwClients } from "../workload/lww-clients.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 import { awaitConvergence } from "./converge.ts";
 import { reconnect } from "./settle.ts";
 

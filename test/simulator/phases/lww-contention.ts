@@ -3,8 +3,8 @@ import type { Cluster } from "../cluster.ts";
 import { LATEST_BUCKET } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { decodeValue, encodeValue } from "../workload/written-value.ts";
-import { execute } from "../world/execute.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 
 const TIMEOUT_MS = 10_000;
 const WINDOW_MS = 400;

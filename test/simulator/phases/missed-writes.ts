@@ -5,8 +5,8 @@ import type { Cluster } from "../cluster.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { ObservedKey } from "../workload/observed-key.ts";
 import { encodeValue } from "../workload/written-value.ts";
-import { execute } from "../world/execute.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { awaitConvergence } from "./converge.ts";
 import { reconnect, removeLimits } from "./settle.ts";
 

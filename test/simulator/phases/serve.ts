@@ -4,7 +4,7 @@ import { AttemptCounter } from "../workload/attempt-counter.ts";
 import { bucketAndKey } from "../workload/bucket.ts";
 import { Client } from "../workload/client.ts";
 import { callNode } from "../workload/client-link.ts";
-import { execute } from "../world/execute.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
 import { reconnect } from "./settle.ts";
 
 const MAX_ATTEMPTS = 5;

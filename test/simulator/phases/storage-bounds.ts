@@ -5,8 +5,8 @@ import type { Cluster } from "../cluster.ts";
 import { bucketAndKey, LATEST_PREFIX } from "../workload/bucket.ts";
 import { callNode } from "../workload/client-link.ts";
 import { encodeValue } from "../workload/written-value.ts";
-import { execute } from "../world/execute.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { reconnect } from "./settle.ts";
 
 const KEY = `${LATEST_PREFIX}-bounded`;

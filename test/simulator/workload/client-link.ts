@@ -1,7 +1,7 @@
 import type { DynamoNode } from "../../../node/core/node.ts";
 import type { Cluster } from "../cluster.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 
 /** Simulates the connection between a client and a node. */
 

@@ -20,8 +20,8 @@ import { type Page, type PageOrder, ScanChecker, scanOrder } from "../checkers/s
 import { checkRead, captureReadGuarantee } from "../checkers/reads.ts";
 import type { Cluster } from "../cluster.ts";
 import type { ExpiryScenario } from "../scenario.ts";
-import { execute } from "../world/execute.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 import { AttemptCounter } from "./attempt-counter.ts";
 import { BUCKET, bucketAndKey, keyText, splitItem } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";

@@ -12,9 +12,9 @@ import type {
 } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { entityTag } from "../../../node/core/version/context.ts";
-import { execute } from "../world/execute.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
-import { type ScriptName, toScript } from "../world/simulated-interpreter.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
+import { type ScriptName, toScript } from "../../support/virtual/world/simulated-interpreter.ts";
 
 /**
  * The requests of the conditional clients, each with its sequential specification. A value is a text: a number, a

@@ -2,7 +2,7 @@ import { checkTokens, findDisagreement } from "../checkers/conditional-requests.
 import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 import { CONDITIONAL_PREFIX, LATEST_PREFIX, LWW_PREFIX } from "./bucket.ts";
 import { type Answer, type Command, get, plainPut, put } from "./conditional-commands.ts";
 import {

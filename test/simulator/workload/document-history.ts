@@ -18,7 +18,7 @@ import { mergeAllReplicas, rowKeyFor } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
-import { simulatedHash } from "../world/simulated-hash.ts";
+import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
 import type { DocumentRequests } from "./document-requests.ts";
 
 interface Sent {

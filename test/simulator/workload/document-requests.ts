@@ -1,7 +1,7 @@
 import type { DocumentOperation } from "../../../node/core/version/document-update.ts";
 import { type DocumentRequest, type Read, signatureOf } from "../checkers/document-executions.ts";
 import type { Effect } from "../checkers/key-history.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 
 /** A simulated document. Large totals are strings. */
 interface Document {

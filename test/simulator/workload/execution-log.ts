@@ -6,7 +6,7 @@ import {
   type VectorClock,
 } from "../../../node/core/version/vector-clock.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
-import type { Changes } from "../world/simulated-disk.ts";
+import type { Changes } from "../../support/virtual/world/simulated-disk.ts";
 import { formatDot } from "./dot-registry.ts";
 
 /** Records what the puts and deletes of values have replaced, and who has stored them (checkers/executions.ts). */

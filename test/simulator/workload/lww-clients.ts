@@ -2,8 +2,8 @@ import type { RequestOptions, WriteResult } from "../../../node/core/coordinator
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { type Context, type Read, valueEffects } from "../checkers/key-history.ts";
 import type { Cluster } from "../cluster.ts";
-import { execute } from "../world/execute.ts";
-import type { SeededRandom } from "../world/seeded-random.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 import { AttemptCounter, type NumberedAttempt } from "./attempt-counter.ts";
 import { bucketAndKey, LWW_PREFIX } from "./bucket.ts";
 import { type CallResult, callNode } from "./client-link.ts";

@@ -32,8 +32,8 @@ import { checkValues } from "../checkers/values.ts";
 import type { DataWorkload, Forgery } from "../checkers/verdicts.ts";
 import type { Cluster } from "../cluster.ts";
 import { hasFeature } from "../scenario.ts";
-import { execute } from "../world/execute.ts";
-import type { SimulatedHost } from "../world/simulated-host.ts";
+import { execute } from "../../support/virtual/world/execute.ts";
+import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { bucketAndKey } from "./bucket.ts";
 import { decodeValue } from "./written-value.ts";
 

@@ -6,9 +6,9 @@ import {
   ScriptedServer,
   severalValues,
   written,
-} from "../client/scripted-server.ts";
+} from "../../support/clients/scripted-server.ts";
 import { SERVING_NODE } from "../common/api/serving-node.ts";
-import { cli, type CliRun } from "./run-cli.ts";
+import { cli, type CliRun } from "../../support/clients/run-cli.ts";
 
 /** Sets the window title, sets a color with the single-byte CSI, and reverses the text that follows. */
 const HOSTILE = "a\tb\u001B]0;renamed\u0007\u009B31m\u202Ecod.exe\r\n";

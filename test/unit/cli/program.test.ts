@@ -10,8 +10,8 @@ import {
   ScriptedServer,
   severalValues,
   written,
-} from "../client/scripted-server.ts";
-import { cli } from "./run-cli.ts";
+} from "../../support/clients/scripted-server.ts";
+import { cli } from "../../support/clients/run-cli.ts";
 
 describe("dynamokv", () => {
   const servers: ScriptedServer[] = [];

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { retryBatch, retryWrite } from "../../../cli/retry.ts";
 import { DynamoClient } from "../../../client/client.ts";
-import { type ScriptedResponse, ScriptedServer, written } from "../client/scripted-server.ts";
+import { type ScriptedResponse, ScriptedServer, written } from "../../support/clients/scripted-server.ts";
 
 describe("the CLI's retries keep the ID and the stamp", () => {
   async function record(

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { DynamoClient, type DynamoError } from "../../../client/client.ts";
-import { ScriptedServer, written } from "./scripted-server.ts";
+import { ScriptedServer, written } from "../../support/clients/scripted-server.ts";
 
 describe("DynamoClient: an argument that is undefined or empty by mistake", () => {
   const missing = undefined as never;

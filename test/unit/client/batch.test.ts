@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { DynamoClient } from "../../../client/client.ts";
-import { type Script, ScriptedServer } from "./scripted-server.ts";
-import { TestStore } from "./test-store.ts";
+import { type Script, ScriptedServer } from "../../support/clients/scripted-server.ts";
+import { TestStore } from "../../support/clients/test-store.ts";
 
 describe("DynamoClient.batch", () => {
   const cleanups: (() => unknown)[] = [];

@@ -11,7 +11,7 @@ import {
   ScriptedServer,
   severalValues,
   written,
-} from "./scripted-server.ts";
+} from "../../support/clients/scripted-server.ts";
 
 const servers: ScriptedServer[] = [];
 const clients: DynamoClient[] = [];

@@ -4,8 +4,8 @@ import { expect } from "chai";
 import * as fc from "fast-check";
 import { HttpConnections, type HttpRequest, keyPath } from "../../../client/http.ts";
 import { parseKvTarget } from "../../../node/http/params.ts";
-import { until } from "../until.ts";
-import { ScriptedServer, written } from "./scripted-server.ts";
+import { until } from "../../support/until.ts";
+import { ScriptedServer, written } from "../../support/clients/scripted-server.ts";
 
 describe("HttpConnections", () => {
   let server: ScriptedServer;

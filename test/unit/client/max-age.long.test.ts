@@ -4,7 +4,7 @@ import { expect } from "chai";
 import type { DynamoClient } from "../../../client/client.ts";
 import { NO_MAX_AGE } from "../../../common/api/http.ts";
 import { expiryQuery, type SiblingJson } from "../../../node/console/values.ts";
-import { TestStores } from "../cli/test-stores.ts";
+import { TestStores } from "../../support/clients/test-stores.ts";
 
 const MAX_AGE_S = 43_200;
 const KINDS = ["b", "b.lww", "b.doc", "redis.0"];

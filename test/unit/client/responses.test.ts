@@ -2,8 +2,8 @@ import { expect } from "chai";
 import { DynamoClient } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import type { Name } from "../../../client/options.ts";
-import { ScriptedServer } from "./scripted-server.ts";
-import { TestStore } from "./test-store.ts";
+import { ScriptedServer } from "../../support/clients/scripted-server.ts";
+import { TestStore } from "../../support/clients/test-store.ts";
 
 describe("scans and key listings", () => {
   let store: TestStore;

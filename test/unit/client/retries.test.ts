@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { DynamoClient, type DynamoClientOptions } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import { FakeClock } from "../fake-clock.ts";
-import { until } from "../until.ts";
+import { until } from "../../support/until.ts";
 import {
   errorResponse,
   oneValue,
@@ -10,7 +10,7 @@ import {
   type Script,
   ScriptedServer,
   written,
-} from "./scripted-server.ts";
+} from "../../support/clients/scripted-server.ts";
 
 /**
  * Failures from the application's point of view: which are masked, how long that takes, and the final error.

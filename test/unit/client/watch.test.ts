@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { DynamoClient, type DynamoError } from "../../../client/client.ts";
-import { until } from "../until.ts";
+import { until } from "../../support/until.ts";
 import {
   errorResponse,
   noValue,
@@ -8,7 +8,7 @@ import {
   type Script,
   type ScriptedResponse,
   ScriptedServer,
-} from "./scripted-server.ts";
+} from "../../support/clients/scripted-server.ts";
 
 describe("DynamoClient: watch", () => {
   let servers: ScriptedServer[];

@@ -3,7 +3,13 @@ import type { RingPlan } from "../../../common/api/ring.ts";
 import { DECOMMISSIONED_ANNOTATION } from "../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoClusterSpec } from "../../../operator/api/v1beta1/cluster.ts";
 import type { NodeReport, ObservedState } from "../../../operator/observe/state.ts";
-import { makeCluster, nodeIdOf, makeObservedState, type NodeOverrides, zoneOf } from "./observed-cluster.ts";
+import {
+  makeCluster,
+  nodeIdOf,
+  makeObservedState,
+  type NodeOverrides,
+  zoneOf,
+} from "../../support/operator/observed-cluster.ts";
 
 /** Describes a cluster at any point during scaling. Node i runs in the i-th pod. */
 export interface ScalingScenario {

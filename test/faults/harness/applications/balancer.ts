@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
-import { type FaultNode, PORTS } from "../fault-node.ts";
+import { type FaultNode, PORTS } from "../../../support/real/fault-node.ts";
 
 /**
  * One address for all nodes: a TCP proxy without health checks, which sends each new connection to the next node. A

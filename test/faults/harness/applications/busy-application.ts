@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import pLimit from "p-limit";
 import type { DynamoClient } from "../../../../client/client.ts";
-import type { Command, Driver, Reply } from "../../../contract/driver.ts";
+import type { Command, Driver, Reply } from "../../../support/clients/driver.ts";
 
 /**
  * An application in one language, which keeps a few keys busy through a fault. It has two clients with default options,

@@ -5,9 +5,9 @@ import { fileURLToPath } from "node:url";
 import { Redis } from "ioredis";
 import { EXIT } from "../../../../cli/io.ts";
 import { type BatchOperation, DynamoClient, DynamoError } from "../../../../client/client.ts";
-import { cli } from "../../../unit/cli/run-cli.ts";
-import type { FaultCluster } from "../fault-cluster.ts";
-import type { FaultNode } from "../fault-node.ts";
+import { cli } from "../../../support/clients/run-cli.ts";
+import type { FaultCluster } from "../../../support/real/fault-cluster.ts";
+import type { FaultNode } from "../../../support/real/fault-node.ts";
 import type { Effect } from "./checker.ts";
 
 /**

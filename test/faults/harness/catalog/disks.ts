@@ -1,8 +1,8 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { logTail } from "../../../../cli/local/process.ts";
-import type { FaultCluster } from "../fault-cluster.ts";
-import type { Side } from "../fault-load.ts";
-import type { FaultNode } from "../fault-node.ts";
+import type { FaultCluster } from "../../../support/real/fault-cluster.ts";
+import type { Side } from "../../../support/load/fault-load.ts";
+import type { FaultNode } from "../../../support/real/fault-node.ts";
 import type { Fault } from "../fault.ts";
 import {
   deleteDatabases,
@@ -15,7 +15,7 @@ import {
   takeSnapshot,
   restoreSnapshot,
   slowDown,
-} from "../node-disks.ts";
+} from "../../../support/real/node-disks.ts";
 
 /**
  * Disk faults: slow, full, corrupt, lost and rolled-back disks. Only one node gets a bad disk, because each

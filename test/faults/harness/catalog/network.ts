@@ -1,9 +1,9 @@
 import { setTimeout as pause } from "node:timers/promises";
-import type { FaultCluster } from "../fault-cluster.ts";
-import type { Side } from "../fault-load.ts";
-import type { FaultNode } from "../fault-node.ts";
+import type { FaultCluster } from "../../../support/real/fault-cluster.ts";
+import type { Side } from "../../../support/load/fault-load.ts";
+import type { FaultNode } from "../../../support/real/fault-node.ts";
 import type { Fault, Heal, FaultContext } from "../fault.ts";
-import { between, type Cut, type CutMode } from "../packet-filter.ts";
+import { between, type Cut, type CutMode } from "../../../support/real/packet-filter.ts";
 
 /**
  * Network faults among five nodes, or seven with ring changes. Clients can reach every node on their side.

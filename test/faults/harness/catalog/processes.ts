@@ -1,7 +1,7 @@
 import { setTimeout as pause } from "node:timers/promises";
-import type { FaultCluster } from "../fault-cluster.ts";
-import type { Side } from "../fault-load.ts";
-import type { FaultNode } from "../fault-node.ts";
+import type { FaultCluster } from "../../../support/real/fault-cluster.ts";
+import type { Side } from "../../../support/load/fault-load.ts";
+import type { FaultNode } from "../../../support/real/fault-node.ts";
 import type { Fault, Heal } from "../fault.ts";
 
 /** Process faults: kills, pauses and graceful restarts. Clients use the nodes that are still running. */

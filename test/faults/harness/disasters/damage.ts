@@ -4,8 +4,8 @@ import { md5Digester } from "../../../../node/adapters/runtime.ts";
 import { PAGE_BYTES, storageFiles } from "../../../../node/adapters/sqlite/data-dir.ts";
 import { SqliteDatabase } from "../../../../node/adapters/sqlite/database.ts";
 import { checkRow } from "../../../../node/core/storage/rows.ts";
-import { flipBit, listPages, zeroBlock } from "../../../unit/node/adapters/sqlite/flip-bit.ts";
-import type { FaultNode } from "../fault-node.ts";
+import { flipBit, listPages, zeroBlock } from "../../../support/real/flip-bit.ts";
+import type { FaultNode } from "../../../support/real/fault-node.ts";
 
 /** Damages the data.db of a stopped node at the row with a given position. */
 

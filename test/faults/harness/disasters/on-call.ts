@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { ClusterHealth, HealthIssueCode } from "../../../../common/api/cluster.ts";
-import { cli, type CliRun } from "../../../unit/cli/run-cli.ts";
+import { cli, type CliRun } from "../../../support/clients/run-cli.ts";
 import type { Scene } from "./scene.ts";
 
 /**

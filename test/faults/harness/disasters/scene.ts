@@ -2,12 +2,12 @@ import path from "node:path";
 import type { AdminRing } from "../../../../common/api/admin.ts";
 import type { AdminCluster } from "../../../../common/api/cluster.ts";
 import { isDown } from "../../../../common/api/availability.ts";
-import { eventually } from "../../../unit/until.ts";
-import { FaultCluster } from "../fault-cluster.ts";
-import type { FaultNode } from "../fault-node.ts";
-import { slowDown } from "../node-disks.ts";
-import { fetchRing } from "../ring-change-load.ts";
-import { isLater } from "../ring-change-tracker.ts";
+import { eventually } from "../../../support/until.ts";
+import { FaultCluster } from "../../../support/real/fault-cluster.ts";
+import type { FaultNode } from "../../../support/real/fault-node.ts";
+import { slowDown } from "../../../support/real/node-disks.ts";
+import { fetchRing } from "../../../support/load/ring-change-load.ts";
+import { isLater } from "../../../support/load/ring-change-tracker.ts";
 
 /** A cluster with N = 3, and the means to bring a disaster upon it. Nodes are numbered from 1. */
 

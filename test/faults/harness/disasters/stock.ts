@@ -5,8 +5,8 @@ import { DynamoError } from "../../../../client/errors.ts";
 import { md5Digester } from "../../../../node/adapters/runtime.ts";
 import { encodeUtf8 } from "../../../../node/core/codec/bytes.ts";
 import { partitionOf, positionOf } from "../../../../node/core/ring/ring.ts";
-import type { FaultNode } from "../fault-node.ts";
-import { openRedis } from "../redis-client.ts";
+import type { FaultNode } from "../../../support/real/fault-node.ts";
+import { openRedis } from "../../../support/api/redis-client.ts";
 import { PARTITIONS, type Scene } from "./scene.ts";
 
 /**

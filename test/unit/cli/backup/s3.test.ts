@@ -3,7 +3,7 @@ import http from "node:http";
 import type { AddressInfo } from "node:net";
 import { expect } from "chai";
 import { S3Storage } from "../../../../cli/backup/s3.ts";
-import { ScriptedServer } from "../../client/scripted-server.ts";
+import { ScriptedServer } from "../../../support/clients/scripted-server.ts";
 
 describe("S3 and the proxy variables", () => {
   const originalEnv = process.env;

@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
-import { ScriptedServer } from "../../client/scripted-server.ts";
-import { cli } from "../run-cli.ts";
+import { ScriptedServer } from "../../../support/clients/scripted-server.ts";
+import { cli } from "../../../support/clients/run-cli.ts";
 
 describe("dynamokv accept-stale-data", () => {
   const servers: ScriptedServer[] = [];

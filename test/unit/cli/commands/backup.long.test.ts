@@ -9,9 +9,9 @@ import { BackupSigner } from "../../../../cli/backup/signature.ts";
 import { DirectoryStorage } from "../../../../cli/backup/storage.ts";
 import { readSecretKeys } from "../../../../cli/secrets.ts";
 import type { AdminRing } from "../../../../common/api/admin.ts";
-import { errorResponse } from "../../client/scripted-server.ts";
-import { cli, type CliRun } from "../run-cli.ts";
-import { TestStores } from "../test-stores.ts";
+import { errorResponse } from "../../../support/clients/scripted-server.ts";
+import { cli, type CliRun } from "../../../support/clients/run-cli.ts";
+import { TestStores } from "../../../support/clients/test-stores.ts";
 
 type Instance = Awaited<ReturnType<TestStores["start"]>>;
 

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { cli } from "../run-cli.ts";
+import { cli } from "../../../support/clients/run-cli.ts";
 
 describe("dynamokv bench", () => {
   it("requires confirmation for a remote cluster", async () => {

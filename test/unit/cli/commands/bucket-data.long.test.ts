@@ -1,9 +1,9 @@
 import path from "node:path";
 import { expect } from "chai";
 import { FakeClock } from "../../fake-clock.ts";
-import { failed } from "../../node/http/cluster-service.ts";
-import { cli } from "../run-cli.ts";
-import { TestStores } from "../test-stores.ts";
+import { failed } from "../../../support/api/cluster-service.ts";
+import { cli } from "../../../support/clients/run-cli.ts";
+import { TestStores } from "../../../support/clients/test-stores.ts";
 
 describe("dynamokv bucket stats and clear", () => {
   const clock = new FakeClock();

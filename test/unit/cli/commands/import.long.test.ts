@@ -2,10 +2,10 @@ import { readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { gzipSync } from "node:zlib";
 import { expect } from "chai";
-import type { TestStore } from "../../client/test-store.ts";
-import { failed } from "../../node/http/cluster-service.ts";
-import { cli } from "../run-cli.ts";
-import { TestStores } from "../test-stores.ts";
+import type { TestStore } from "../../../support/clients/test-store.ts";
+import { failed } from "../../../support/api/cluster-service.ts";
+import { cli } from "../../../support/clients/run-cli.ts";
+import { TestStores } from "../../../support/clients/test-stores.ts";
 
 /** The put operations in all batches that a store has received. */
 function putsTo({ server }: TestStore): Record<string, unknown>[] {

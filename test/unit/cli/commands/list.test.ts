@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { cli } from "../run-cli.ts";
-import { TestStores } from "../test-stores.ts";
+import { cli } from "../../../support/clients/run-cli.ts";
+import { TestStores } from "../../../support/clients/test-stores.ts";
 
 describe("dynamokv list", () => {
   let stores: TestStores;

@@ -1,8 +1,8 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
-import { cli } from "../run-cli.ts";
-import { TestStores } from "../test-stores.ts";
+import { cli } from "../../../support/clients/run-cli.ts";
+import { TestStores } from "../../../support/clients/test-stores.ts";
 
 describe("dynamokv put", () => {
   let stores: TestStores;

@@ -7,8 +7,8 @@ import path from "node:path";
 import { expect } from "chai";
 import { adminToken } from "../../../../common/api/credentials.ts";
 import type { AdminExchange, AdminRepair } from "../../../../common/api/replicas.ts";
-import { type ScriptedResponse, ScriptedServer } from "../../client/scripted-server.ts";
-import { cli } from "../run-cli.ts";
+import { type ScriptedResponse, ScriptedServer } from "../../../support/clients/scripted-server.ts";
+import { cli } from "../../../support/clients/run-cli.ts";
 
 const KEY = Buffer.alloc(32, 7);
 const SELF = "11111111-1111-4111-8111-111111111111";

@@ -1,6 +1,6 @@
 import path from "node:path";
 import { expect } from "chai";
-import { TestStores } from "../test-stores.ts";
+import { TestStores } from "../../../support/clients/test-stores.ts";
 
 describe("dynamokv restore after a mistake", () => {
   let stores: TestStores;

@@ -3,10 +3,10 @@ import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
 import { adminToken } from "../../../../common/api/credentials.ts";
-import { ScriptedServer } from "../../client/scripted-server.ts";
+import { ScriptedServer } from "../../../support/clients/scripted-server.ts";
 import { FakeClock } from "../../fake-clock.ts";
-import { until } from "../../until.ts";
-import { cli, type CliRun } from "../run-cli.ts";
+import { until } from "../../../support/until.ts";
+import { cli, type CliRun } from "../../../support/clients/run-cli.ts";
 
 const KEY = Buffer.alloc(32, 7);
 const IDS = [1, 2, 3].map((n) => `00000000-0000-4000-8000-00000000000${n}`);

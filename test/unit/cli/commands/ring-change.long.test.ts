@@ -10,8 +10,8 @@ import {
   type ScriptedResponse,
   ScriptedServer,
   type RecordedRequest,
-} from "../../client/scripted-server.ts";
-import { cli, type CliRun } from "../run-cli.ts";
+} from "../../../support/clients/scripted-server.ts";
+import { cli, type CliRun } from "../../../support/clients/run-cli.ts";
 
 const KEY = Buffer.alloc(32, 7);
 const IDS = [1, 2, 3, 4, 5].map((n) => `${String(n).repeat(8)}-1111-4111-8111-111111111111`);

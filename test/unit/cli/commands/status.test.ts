@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import type { AdminCluster, ClusterNode, ClusterHealth } from "../../../../common/api/cluster.ts";
-import { ScriptedServer } from "../../client/scripted-server.ts";
+import { ScriptedServer } from "../../../support/clients/scripted-server.ts";
 import { SERVING_NODE } from "../../common/api/serving-node.ts";
-import { cli } from "../run-cli.ts";
+import { cli } from "../../../support/clients/run-cli.ts";
 
 const DOWN_NODE: ClusterNode = {
   ...SERVING_NODE,

@@ -9,8 +9,8 @@ import {
   type ScriptedResponse,
   ScriptedServer,
   type RecordedRequest,
-} from "../../client/scripted-server.ts";
-import { cli, type CliRun } from "../run-cli.ts";
+} from "../../../support/clients/scripted-server.ts";
+import { cli, type CliRun } from "../../../support/clients/run-cli.ts";
 
 /** A fake single-node cluster that stores the ACL. */
 class FakeAclApi {

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { BatchImporter, importLines, ImportProgress } from "../../../../cli/export/import.ts";
 import { parseFile } from "../../../../cli/export/lines.ts";
-import { TestStores } from "../test-stores.ts";
+import { TestStores } from "../../../support/clients/test-stores.ts";
 
 describe("importLines", () => {
   it("limits read-ahead when the lines are large", async () => {

@@ -15,8 +15,8 @@ import {
 import { ScopedTimers } from "../../../../node/adapters/runtime.ts";
 import { UnusableFile } from "../../../../node/adapters/watched-file.ts";
 import { type CertificateAuthority, generateCa } from "../../../../operator/controller/ca.ts";
-import { certificate } from "../../../certificates.ts";
-import { until } from "../../until.ts";
+import { certificate } from "../../../support/certificates.ts";
+import { until } from "../../../support/until.ts";
 
 const DAY_MS = 24 * 60 * 60 * 1_000;
 

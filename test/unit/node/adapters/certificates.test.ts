@@ -6,8 +6,8 @@ import type { LogLine } from "../../../../common/log.ts";
 import { FileCertificate, watchCertificate } from "../../../../node/adapters/certificates.ts";
 import { ScopedTimers } from "../../../../node/adapters/runtime.ts";
 import { UnusableFile } from "../../../../node/adapters/watched-file.ts";
-import { certificate } from "../../../certificates.ts";
-import { until } from "../../until.ts";
+import { certificate } from "../../../support/certificates.ts";
+import { until } from "../../../support/until.ts";
 
 describe("FileCertificate", () => {
   let directory: string;

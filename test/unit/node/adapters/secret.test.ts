@@ -11,7 +11,7 @@ import {
   readSecretFile,
   watchSecretFile,
 } from "../../../../node/adapters/secret.ts";
-import { until } from "../../until.ts";
+import { until } from "../../../support/until.ts";
 
 const DAY_MS = 24 * 60 * 60 * 1000;
 const KEY_A = Buffer.alloc(16, 1).toString("base64");

@@ -23,10 +23,10 @@ import { Volume } from "../../../../node/adapters/volume.ts";
 import { serving } from "../../../../node/core/reconfig/ring-state.ts";
 import { decodeRingState, encodeRingState } from "../../../../node/core/reconfig/ring-store.ts";
 import { withDigest } from "../../../../node/core/ring/document.ts";
-import { until } from "../../until.ts";
-import { makeMembers, makeRing, nodeId, ringStoreId } from "../core/reconfig/ring-fixtures.ts";
-import { keyNamed, writeOf } from "../core/storage/sample-writes.ts";
-import { findOffset, flipBit, listPages, zeroBlock } from "./sqlite/flip-bit.ts";
+import { until } from "../../../support/until.ts";
+import { makeMembers, makeRing, nodeId, ringStoreId } from "../../../support/virtual/ring-fixtures.ts";
+import { keyNamed, writeOf } from "../../../support/virtual/sample-writes.ts";
+import { findOffset, flipBit, listPages, zeroBlock } from "../../../support/real/flip-bit.ts";
 import { MEBIBYTE, put, readValues } from "./sqlite/threaded-storage.ts";
 
 const SELF = nodeId(0);

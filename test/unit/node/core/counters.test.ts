@@ -6,9 +6,9 @@ import { FrameQueue, FrameReader } from "../../../../node/core/rpc/frames.ts";
 import { RowTracker } from "../../../../node/core/storage/writer/row-tracker.ts";
 import { dotCodec } from "../../../../node/core/version/codec.ts";
 import { type ActorId, emptyVectorClock } from "../../../../node/core/version/vector-clock.ts";
-import { KeyClient, startNodes } from "./coordinator/key-client.ts";
+import { KeyClient, startNodes } from "../../../support/virtual/key-client.ts";
 import { RecordingSink } from "./rpc/recording-sink.ts";
-import { countingRandom, keyNamed } from "./storage/sample-writes.ts";
+import { countingRandom, keyNamed } from "../../../support/virtual/sample-writes.ts";
 
 describe("counters that reach 2^32", () => {
   beforeEach(() => void (counterOrigin.value = 2 ** 32 - 3));

@@ -5,11 +5,11 @@ import type { ReplicaRead, ReplicaStore, StoreResult } from "../../../../node/co
 import { Replica } from "../../../../node/core/replica.ts";
 import { FIRST_RING_VERSION, type Ring, type RingVersion } from "../../../../node/core/ring/ring.ts";
 import { PAGE, READ, REPLICATE } from "../../../../node/core/rpc/replica-endpoints.ts";
-import { emptyPage } from "./coordinator/coordinator-harness.ts";
+import { emptyPage } from "../../../support/virtual/coordinator-harness.ts";
 import { join } from "./reconfig/change-fixtures.ts";
 import { applyChange } from "./reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "./reconfig/ring-fixtures.ts";
-import { DirectRpc, idleRuntime } from "./rpc/rpc-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../support/virtual/ring-fixtures.ts";
+import { DirectRpc, idleRuntime } from "../../../support/virtual/rpc-fixtures.ts";
 
 const stable = makeRing({ members: makeMembers(4), partitions: 64 });
 const { transfer, cutover, ended: completed } = applyChange(stable, join(member(4)));

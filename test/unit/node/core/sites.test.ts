@@ -1,9 +1,13 @@
 import { expect } from "chai";
-import { emptyFile } from "../../../simulator/world/simulated-disk.ts";
-import { execute } from "../../../simulator/world/execute.ts";
-import { type ClusterOptions, startCluster, type TestNode } from "./cluster-harness.ts";
-import { noOptions } from "./coordinator/coordinator-harness.ts";
-import { makeMembers, makeRing } from "./reconfig/ring-fixtures.ts";
+import { emptyFile } from "../../../support/virtual/world/simulated-disk.ts";
+import { execute } from "../../../support/virtual/world/execute.ts";
+import {
+  type ClusterOptions,
+  startCluster,
+  type TestNode,
+} from "../../../support/virtual/cluster-harness.ts";
+import { noOptions } from "../../../support/virtual/coordinator-harness.ts";
+import { makeMembers, makeRing } from "../../../support/virtual/ring-fixtures.ts";
 import { compareNow, roots } from "./repair/anti-entropy/exchange-helpers.ts";
 import { names } from "./repair/rebalance/rebalance-helpers.ts";
 

@@ -1,9 +1,13 @@
 import { expect } from "chai";
 import type { WriteResult } from "../../../../node/core/coordinator/types.ts";
 import { scaledDefaults } from "../../../../node/core/settings.ts";
-import { execute } from "../../../simulator/world/execute.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "./cluster-harness.ts";
-import { makeMembers, makeRing } from "./reconfig/ring-fixtures.ts";
+import { execute } from "../../../support/virtual/world/execute.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../support/virtual/ring-fixtures.ts";
 
 const ring = makeRing({ members: makeMembers(4), partitions: 8 });
 const utf8 = new TextEncoder();

@@ -1,9 +1,15 @@
 import { expect } from "chai";
 import { FakeClock } from "../../fake-clock.ts";
-import { until } from "../../until.ts";
-import { HttpHarness } from "./http-harness.ts";
-import { failed } from "./cluster-service.ts";
-import { errorCode, sendRequest, RawConnection, type RawResponse, request } from "./raw-http.ts";
+import { until } from "../../../support/until.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { failed } from "../../../support/api/cluster-service.ts";
+import {
+  errorCode,
+  sendRequest,
+  RawConnection,
+  type RawResponse,
+  request,
+} from "../../../support/api/raw-http.ts";
 
 interface Result {
   readonly status: number;

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { HttpHarness } from "./http-harness.ts";
-import { errorCode, type RawResponse, request, sendRequest } from "./raw-http.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { errorCode, type RawResponse, request, sendRequest } from "../../../support/api/raw-http.ts";
 
 const JSON_TYPE = "Content-Type: application/json";
 const NONE = "X-Dynamo-Context: none";

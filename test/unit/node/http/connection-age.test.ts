@@ -5,11 +5,11 @@ import { expect } from "chai";
 import { DynamoClient } from "../../../../client/client.ts";
 import { Admission } from "../../../../node/core/requests/admission.ts";
 import { AcceptGate } from "../../../../node/server/accept-gate.ts";
-import { certificate } from "../../../certificates.ts";
-import { until } from "../../until.ts";
-import { failed } from "./cluster-service.ts";
-import { HttpHarness } from "./http-harness.ts";
-import { RawConnection, request, sendRequest } from "./raw-http.ts";
+import { certificate } from "../../../support/certificates.ts";
+import { until } from "../../../support/until.ts";
+import { failed } from "../../../support/api/cluster-service.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { RawConnection, request, sendRequest } from "../../../support/api/raw-http.ts";
 
 describe("the maximum age of a connection", () => {
   const get = request("GET", "/v1/kv/b/k");

@@ -3,9 +3,9 @@ import { Worker } from "node:worker_threads";
 import { expect } from "chai";
 import { ParserScheduler } from "../../../../node/http/connections.ts";
 import type { HttpLimits } from "../../../../node/http/limits.ts";
-import { until } from "../../until.ts";
-import { HttpHarness } from "./http-harness.ts";
-import { sendRequest, RawConnection, request } from "./raw-http.ts";
+import { until } from "../../../support/until.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { sendRequest, RawConnection, request } from "../../../support/api/raw-http.ts";
 
 const GET = request("GET", "/v1/kv/b/k");
 

@@ -3,8 +3,8 @@ import net from "node:net";
 import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
 import { MAX_DISCARDED_BYTES } from "../../../../node/http/limits.ts";
-import { HttpHarness } from "./http-harness.ts";
-import { errorCode, RawConnection, request, sendRequest } from "./raw-http.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { errorCode, RawConnection, request, sendRequest } from "../../../support/api/raw-http.ts";
 
 interface Page {
   readonly items: readonly { readonly sort: string }[];

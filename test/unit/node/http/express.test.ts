@@ -3,7 +3,7 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { expect } from "chai";
 import { createApp, limitConcurrentReads, MAX_CONCURRENT_READS } from "../../../../node/http/express.ts";
-import { errorCode, sendRequest, request } from "./raw-http.ts";
+import { errorCode, sendRequest, request } from "../../../support/api/raw-http.ts";
 
 describe("limitConcurrentReads", () => {
   const app = createApp();

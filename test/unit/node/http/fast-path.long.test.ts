@@ -5,10 +5,10 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
 import { parseFastRequest } from "../../../../node/http/fast-path.ts";
-import { scaled } from "../../../property-defaults.ts";
-import { until } from "../../until.ts";
-import { HttpHarness } from "./http-harness.ts";
-import { errorCode, sendRequest, RawConnection, request } from "./raw-http.ts";
+import { scaled } from "../../../support/property-defaults.ts";
+import { until } from "../../../support/until.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { errorCode, sendRequest, RawConnection, request } from "../../../support/api/raw-http.ts";
 
 const unusedSocket = new Socket();
 const parse = (text: string) => parseFastRequest(Buffer.from(text, "latin1"), unusedSocket);

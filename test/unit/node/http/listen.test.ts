@@ -8,10 +8,10 @@ import { defaultHttpLimits } from "../../../../node/http/limits.ts";
 import { closeGracefully, listen, shutDownGracefully } from "../../../../node/http/listen.ts";
 import { Listener } from "../../../../node/server/listener.ts";
 import { FakeClock } from "../../fake-clock.ts";
-import { until } from "../../until.ts";
-import { startNode, stopAll } from "../adapters/peers/peer-fixture.ts";
-import { HttpHarness } from "./http-harness.ts";
-import { sendRequest, RawConnection, request } from "./raw-http.ts";
+import { until } from "../../../support/until.ts";
+import { startNode, stopAll } from "../../../support/real/peer-fixture.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { sendRequest, RawConnection, request } from "../../../support/api/raw-http.ts";
 
 /** The IPv4 and IPv6 loopback addresses that this machine has. */
 const LOOPBACKS = (networkInterfaces()["lo"] ?? []).map(({ address }) => address);

@@ -3,10 +3,10 @@ import type { Socket } from "node:net";
 import { expect } from "chai";
 import { Access } from "../../../../node/core/auth/acl.ts";
 import { FakeClock } from "../../fake-clock.ts";
-import { until } from "../../until.ts";
+import { until } from "../../../support/until.ts";
 import { PASSWORD, rulesFor } from "../core/auth/acl-fixtures.ts";
-import { HttpHarness, GENEROUS_LIMITS, type HarnessLimits } from "./http-harness.ts";
-import { errorCode, sendRequest, RawConnection, request } from "./raw-http.ts";
+import { HttpHarness, GENEROUS_LIMITS, type HarnessLimits } from "../../../support/api/http-harness.ts";
+import { errorCode, sendRequest, RawConnection, request } from "../../../support/api/raw-http.ts";
 
 describe("client port: overload and slow clients", () => {
   const clock = new FakeClock();

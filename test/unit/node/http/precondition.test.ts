@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import { Access, type Permission } from "../../../../node/core/auth/acl.ts";
 import { PASSWORD, rulesFor } from "../core/auth/acl-fixtures.ts";
-import { HttpHarness } from "./http-harness.ts";
-import { request, sendRequest } from "./raw-http.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { request, sendRequest } from "../../../support/api/raw-http.ts";
 
 const SHOP = `Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`;
 /** The fast path leaves a request with this header to Node's parser. */

@@ -2,8 +2,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import type { HttpError } from "../../../../node/http/errors.ts";
 import { Pipeline, type PipelineEntry, AllowedHosts } from "../../../../node/http/request.ts";
-import { HttpHarness } from "./http-harness.ts";
-import { errorCode, RawConnection, request } from "./raw-http.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { errorCode, RawConnection, request } from "../../../support/api/raw-http.ts";
 
 describe("Pipeline", () => {
   let pipeline: Pipeline;

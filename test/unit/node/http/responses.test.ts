@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
-import { HttpHarness } from "./http-harness.ts";
-import { errorCode, sendRequest, type RawResponse, request } from "./raw-http.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { errorCode, sendRequest, type RawResponse, request } from "../../../support/api/raw-http.ts";
 
 interface SiblingsJson {
   readonly dynamokv: string;

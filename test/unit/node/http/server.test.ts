@@ -1,11 +1,17 @@
 import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
 import type { RequestErrorCode } from "../../../../node/core/coordinator/types.ts";
-import { until } from "../../until.ts";
-import { describeBadInput } from "./bad-input-catalog.ts";
-import { HttpHarness } from "./http-harness.ts";
-import { failed } from "./cluster-service.ts";
-import { errorCode, sendRequest, type RawResponse, RawConnection, request } from "./raw-http.ts";
+import { until } from "../../../support/until.ts";
+import { describeBadInput } from "../../../support/api/bad-input-catalog.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { failed } from "../../../support/api/cluster-service.ts";
+import {
+  errorCode,
+  sendRequest,
+  type RawResponse,
+  RawConnection,
+  request,
+} from "../../../support/api/raw-http.ts";
 
 describe("client port", () => {
   const harness = new HttpHarness();

@@ -4,9 +4,9 @@ import { connect, createSecureContext } from "node:tls";
 import { expect } from "chai";
 import { DynamoClient } from "../../../../client/client.ts";
 import { HandshakeLimit, ServerTls } from "../../../../node/server/listener.ts";
-import { certificate } from "../../../certificates.ts";
-import { HttpHarness, serverTls } from "./http-harness.ts";
-import { sendRequest, RawConnection, request } from "./raw-http.ts";
+import { certificate } from "../../../support/certificates.ts";
+import { HttpHarness, serverTls } from "../../../support/api/http-harness.ts";
+import { sendRequest, RawConnection, request } from "../../../support/api/raw-http.ts";
 
 describe("a TLS port", () => {
   const harness = new HttpHarness({ maxConnections: 3 });

@@ -1,10 +1,10 @@
 import { expect } from "chai";
 import { Access } from "../../../../node/core/auth/acl.ts";
-import { until } from "../../until.ts";
+import { until } from "../../../support/until.ts";
 import { PASSWORD, rulesFor } from "../core/auth/acl-fixtures.ts";
-import { type HarnessLimits, HttpHarness } from "./http-harness.ts";
-import { failed } from "./cluster-service.ts";
-import { errorCode, RawConnection, request, sendRequest } from "./raw-http.ts";
+import { type HarnessLimits, HttpHarness } from "../../../support/api/http-harness.ts";
+import { failed } from "../../../support/api/cluster-service.ts";
+import { errorCode, RawConnection, request, sendRequest } from "../../../support/api/raw-http.ts";
 
 const KEY = "/v1/kv/config/flags";
 const SHOP = `Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`;

@@ -2,9 +2,9 @@ import { once } from "node:events";
 import net, { type AddressInfo, type Socket } from "node:net";
 import { expect } from "chai";
 import { createClient } from "redis";
-import { certificate } from "../../../certificates.ts";
-import { until } from "../../until.ts";
-import { RedisHarness } from "./redis-harness.ts";
+import { certificate } from "../../../support/certificates.ts";
+import { until } from "../../../support/until.ts";
+import { RedisHarness } from "../../../support/api/redis-harness.ts";
 
 describe("node-redis after MOVING", () => {
   for (const scheme of ["redis", "rediss"])

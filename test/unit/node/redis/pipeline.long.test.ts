@@ -1,8 +1,8 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import { until } from "../../until.ts";
-import { failed } from "../http/cluster-service.ts";
-import { RedisHarness, type RedisSocket } from "./redis-harness.ts";
+import { until } from "../../../support/until.ts";
+import { failed } from "../../../support/api/cluster-service.ts";
+import { RedisHarness, type RedisSocket } from "../../../support/api/redis-harness.ts";
 import { FakeClock } from "../../fake-clock.ts";
 
 const MIB = 1024 * 1024;

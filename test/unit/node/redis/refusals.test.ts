@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { until } from "../../until.ts";
-import { RedisHarness } from "./redis-harness.ts";
+import { until } from "../../../support/until.ts";
+import { RedisHarness } from "../../../support/api/redis-harness.ts";
 
 describe("the Redis commands that doctor lists", () => {
   let harness: RedisHarness;

@@ -5,12 +5,12 @@ import { connect as secure } from "node:tls";
 import { expect } from "chai";
 import { clusterPassword } from "../../../../common/api/credentials.ts";
 import { Access } from "../../../../node/core/auth/acl.ts";
-import { certificate } from "../../../certificates.ts";
+import { certificate } from "../../../support/certificates.ts";
 import { FakeClock } from "../../fake-clock.ts";
-import { until } from "../../until.ts";
-import { CLUSTER_KEY } from "../http/http-harness.ts";
-import { failed } from "../http/cluster-service.ts";
-import { encodeCommand, RedisHarness, type RedisSocket } from "./redis-harness.ts";
+import { until } from "../../../support/until.ts";
+import { CLUSTER_KEY } from "../../../support/api/http-harness.ts";
+import { failed } from "../../../support/api/cluster-service.ts";
+import { encodeCommand, RedisHarness, type RedisSocket } from "../../../support/api/redis-harness.ts";
 
 describe("RedisServer", () => {
   const clock = new FakeClock();

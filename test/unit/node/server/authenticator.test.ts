@@ -2,8 +2,14 @@ import { expect } from "chai";
 import { clusterPassword } from "../../../../common/api/credentials.ts";
 import { Access } from "../../../../node/core/auth/acl.ts";
 import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "../core/auth/acl-fixtures.ts";
-import { CLUSTER_KEY, HttpHarness } from "../http/http-harness.ts";
-import { errorCode, sendRequest, type RawResponse, RawConnection, request } from "../http/raw-http.ts";
+import { CLUSTER_KEY, HttpHarness } from "../../../support/api/http-harness.ts";
+import {
+  errorCode,
+  sendRequest,
+  type RawResponse,
+  RawConnection,
+  request,
+} from "../../../support/api/raw-http.ts";
 
 const basic = (name: string, password: string): string =>
   `Authorization: Basic ${Buffer.from(`${name}:${password}`).toString("base64")}`;

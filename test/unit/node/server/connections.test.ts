@@ -3,12 +3,12 @@ import type { Socket } from "node:net";
 import { expect } from "chai";
 import { Access } from "../../../../node/core/auth/acl.ts";
 import { defaultConnectionLimits } from "../../../../node/server/connections.ts";
-import { certificate } from "../../../certificates.ts";
-import { until } from "../../until.ts";
+import { certificate } from "../../../support/certificates.ts";
+import { until } from "../../../support/until.ts";
 import { PASSWORD, rulesFor } from "../core/auth/acl-fixtures.ts";
-import { RawConnection, request } from "../http/raw-http.ts";
-import { HttpHarness } from "../http/http-harness.ts";
-import { encodeCommand, RedisHarness, type RedisSocket } from "../redis/redis-harness.ts";
+import { RawConnection, request } from "../../../support/api/raw-http.ts";
+import { HttpHarness } from "../../../support/api/http-harness.ts";
+import { encodeCommand, RedisHarness, type RedisSocket } from "../../../support/api/redis-harness.ts";
 
 const MIB = 1024 * 1024;
 

@@ -3,10 +3,10 @@ import net, { type Socket } from "node:net";
 import { mock } from "node:test";
 import { expect } from "chai";
 import { bind, TIME_SLICE_MS } from "../../../../node/server/listener.ts";
-import { certificate, clientHello } from "../../../certificates.ts";
-import { until } from "../../until.ts";
-import { HttpHarness, serverTls } from "../http/http-harness.ts";
-import { RawConnection } from "../http/raw-http.ts";
+import { certificate, clientHello } from "../../../support/certificates.ts";
+import { until } from "../../../support/until.ts";
+import { HttpHarness, serverTls } from "../../../support/api/http-harness.ts";
+import { RawConnection } from "../../../support/api/raw-http.ts";
 
 describe("TLS handshakes", () => {
   afterEach(() => mock.restoreAll());

@@ -2,11 +2,11 @@ import { once } from "node:events";
 import { connect as connectTls } from "node:tls";
 import { expect } from "chai";
 import { stalls } from "../../../../node/server/presence.ts";
-import { certificate } from "../../../certificates.ts";
+import { certificate } from "../../../support/certificates.ts";
 import { FakeClock } from "../../fake-clock.ts";
-import { until } from "../../until.ts";
-import { RawConnection, request } from "../http/raw-http.ts";
-import { RedisHarness } from "../redis/redis-harness.ts";
+import { until } from "../../../support/until.ts";
+import { RawConnection, request } from "../../../support/api/raw-http.ts";
+import { RedisHarness } from "../../../support/api/redis-harness.ts";
 
 const PUT = request("PUT", "/v1/kv/b/k", [], "v");
 

@@ -4,7 +4,7 @@ import type { NodeId } from "../../../../node/core/node-id.ts";
 import type { Caller, Op, Request, Result } from "../../../../node/core/requests/operations.ts";
 import { toStoredName } from "../../../../node/core/version/item-name.ts";
 import { RequestMonitor } from "../../../../node/server/request-monitor.ts";
-import { userNamed } from "../../../simulator/world/execute.ts";
+import { userNamed } from "../../../support/virtual/world/execute.ts";
 import { FakeClock } from "../../fake-clock.ts";
 
 describe("request monitor", () => {

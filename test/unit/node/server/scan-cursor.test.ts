@@ -3,8 +3,8 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { roundCursor } from "../../../../node/server/scan-cursor.ts";
 import type { PageResult } from "../../../../node/core/coordinator/types.ts";
-import { until } from "../../until.ts";
-import { RedisHarness } from "../redis/redis-harness.ts";
+import { until } from "../../../support/until.ts";
+import { RedisHarness } from "../../../support/api/redis-harness.ts";
 
 const bucket = Buffer.from("own");
 const positionOf = (name: string, key: string): Buffer =>

@@ -4,7 +4,7 @@ import { NodeNames } from "../../../../common/format.ts";
 import type { Log, LogLine } from "../../../../common/log.ts";
 import type { CoreEvent } from "../../../../node/core/ports/events.ts";
 import { createNodeLog, TelemetryObserver, withPeerNames } from "../../../../node/telemetry/observer.ts";
-import { nodeId } from "../core/reconfig/ring-fixtures.ts";
+import { nodeId } from "../../../support/virtual/ring-fixtures.ts";
 
 describe("TelemetryObserver", () => {
   let registry: Registry;

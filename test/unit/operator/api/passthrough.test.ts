@@ -9,7 +9,7 @@ import { specSchema } from "../../../../operator/api/v1beta1/cluster.ts";
 import { backupJob } from "../../../../operator/resources/jobs.ts";
 import { podTemplate } from "../../../../operator/resources/pod.ts";
 import { claimTemplate } from "../../../../operator/resources/statefulset.ts";
-import { IMAGE, makeCluster } from "../observed-cluster.ts";
+import { IMAGE, makeCluster } from "../../../support/operator/observed-cluster.ts";
 
 describe("DynamoCluster fields that are passed through", () => {
   const { pod, storage, service } = specSchema.properties;

@@ -5,7 +5,7 @@ import type { SettingName } from "../../../../node/config/settings.ts";
 import { specSchema } from "../../../../operator/api/v1beta1/cluster.ts";
 import type { Schema } from "../../../../operator/api/v1beta1/schema-type.ts";
 import { nodeSettings } from "../../../../operator/resources/config-map.ts";
-import { makeCluster } from "../observed-cluster.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
 
 const MEBIBYTE = 1024 * 1024;
 

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import type { BucketSettings } from "../../../../common/api/admin.ts";
 import { BucketReconciler } from "../../../../operator/controller/buckets.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
-import { makeCluster, makeObservedState } from "../observed-cluster.ts";
+import { makeCluster, makeObservedState } from "../../../support/operator/observed-cluster.ts";
 
 describe("operator: BucketReconciler", () => {
   it("reports both a refused quota and that the other settings are pending", async () => {

@@ -4,8 +4,8 @@ import * as x509 from "@peculiar/x509";
 import { expect } from "chai";
 import { splitCertificates } from "../../../../common/name-constraints.ts";
 import { generateCa } from "../../../../operator/controller/ca.ts";
-import { certificate } from "../../../certificates.ts";
-import { OperatorHarness } from "../double/operator-harness.ts";
+import { certificate } from "../../../support/certificates.ts";
+import { OperatorHarness } from "../../../support/operator/double/operator-harness.ts";
 
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { StatusError } from "../double/object-store.ts";
-import { OperatorHarness } from "../double/operator-harness.ts";
+import { StatusError } from "../../../support/operator/double/object-store.ts";
+import { OperatorHarness } from "../../../support/operator/double/operator-harness.ts";
 
 describe("operator: the cluster secret", () => {
   let harness: OperatorHarness;

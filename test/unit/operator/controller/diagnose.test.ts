@@ -7,7 +7,7 @@ import {
   VolumeHosts,
 } from "../../../../operator/controller/diagnose.ts";
 import type { KubeClient } from "../../../../operator/kube/client.ts";
-import { makeCluster, makeObservedState } from "../observed-cluster.ts";
+import { makeCluster, makeObservedState } from "../../../support/operator/observed-cluster.ts";
 
 describe("operator: VolumeHosts", () => {
   const [HOST, DRIVER] = ["kubernetes.io/hostname", "topology.topolvm.io/node"];

@@ -1,7 +1,7 @@
 import { createServer } from "node:net";
 import { once } from "node:events";
 import { expect } from "chai";
-import { OperatorHarness } from "../double/operator-harness.ts";
+import { OperatorHarness } from "../../../support/operator/double/operator-harness.ts";
 
 const OTHER_CLUSTER = {
   apiVersion: "dynamokv.io/v1beta1",

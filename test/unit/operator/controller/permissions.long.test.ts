@@ -1,7 +1,7 @@
 import type { V1CronJob } from "@kubernetes/client-node";
 import { expect } from "chai";
-import { StatusError } from "../double/object-store.ts";
-import { OperatorHarness } from "../double/operator-harness.ts";
+import { StatusError } from "../../../support/operator/double/object-store.ts";
+import { OperatorHarness } from "../../../support/operator/double/operator-harness.ts";
 
 describe("operator: permissions and CRDs", () => {
   let harness: OperatorHarness;

@@ -1,8 +1,8 @@
 import { createHash } from "node:crypto";
 import { expect } from "chai";
-import { OperatorHarness } from "../double/operator-harness.ts";
-import { StatusError } from "../double/object-store.ts";
-import { PROPERTY_SEED, scaled } from "../../../property-defaults.ts";
+import { OperatorHarness } from "../../../support/operator/double/operator-harness.ts";
+import { StatusError } from "../../../support/operator/double/object-store.ts";
+import { PROPERTY_SEED, scaled } from "../../../support/property-defaults.ts";
 
 /**
  * The operator can crash after any write and can observe stale state. Each stage of a cluster's lifecycle

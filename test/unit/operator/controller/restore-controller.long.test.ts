@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import type { DynamoRestoreStatus } from "../../../../operator/api/v1beta1/restore.ts";
-import { StatusError } from "../double/object-store.ts";
-import { OperatorHarness } from "../double/operator-harness.ts";
+import { StatusError } from "../../../support/operator/double/object-store.ts";
+import { OperatorHarness } from "../../../support/operator/double/operator-harness.ts";
 
 const NAS = { volumeClaim: "nas" };
 const SUMMARY = {

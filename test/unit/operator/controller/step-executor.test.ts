@@ -7,8 +7,8 @@ import { NodeClients } from "../../../../operator/kube/node-clients.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import type { Step } from "../../../../operator/plan/step.ts";
 import type { ClusterEvent } from "../../../../operator/status/cluster-events.ts";
-import { ApiServerDouble } from "../double/api-server-double.ts";
-import { makeCluster, makeObservedState } from "../observed-cluster.ts";
+import { ApiServerDouble } from "../../../support/operator/double/api-server-double.ts";
+import { makeCluster, makeObservedState } from "../../../support/operator/observed-cluster.ts";
 
 describe("operator: StepExecutor", () => {
   const api = new ApiServerDouble();

@@ -2,8 +2,8 @@ import { createHash } from "node:crypto";
 import { expect } from "chai";
 import type { AccessRules } from "../../../../common/api/auth.ts";
 import { checkAccessRules, MAX_ACCESS_BYTES } from "../../../../node/core/auth/acl.ts";
-import { StatusError, type StoredObject } from "../double/object-store.ts";
-import { OperatorHarness } from "../double/operator-harness.ts";
+import { StatusError, type StoredObject } from "../../../support/operator/double/object-store.ts";
+import { OperatorHarness } from "../../../support/operator/double/operator-harness.ts";
 
 const HOUR_MS = 3_600_000;
 

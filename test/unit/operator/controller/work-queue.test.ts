@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { processClock } from "../../../../operator/clock.ts";
 import { WorkQueue, type WorkResult } from "../../../../operator/controller/work-queue.ts";
-import { until } from "../../until.ts";
+import { until } from "../../../support/until.ts";
 
 const NEVER: WorkResult = { requeueAfterMs: undefined };
 

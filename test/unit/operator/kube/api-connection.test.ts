@@ -10,7 +10,7 @@ import type { TLSSocket } from "node:tls";
 import { KubeConfig } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { ApiConnection } from "../../../../operator/kube/api-connection.ts";
-import { certificate } from "../../../certificates.ts";
+import { certificate } from "../../../support/certificates.ts";
 
 describe("the connection to the API server", () => {
   const [first, second] = [certificate("first"), certificate("second")];

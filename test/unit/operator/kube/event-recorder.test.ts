@@ -2,7 +2,7 @@ import type { KubernetesObject } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { KubeClient } from "../../../../operator/kube/client.ts";
 import { EventRecorder } from "../../../../operator/kube/event-recorder.ts";
-import { makeCluster } from "../observed-cluster.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
 
 type RecordedEvent = KubernetesObject & {
   readonly note: string;

@@ -3,10 +3,10 @@ import { expect } from "chai";
 import { ApiConnection } from "../../../../operator/kube/api-connection.ts";
 import { RESOURCES } from "../../../../operator/kube/client.ts";
 import { Informer } from "../../../../operator/kube/informer.ts";
-import { until } from "../../until.ts";
-import { ApiServerDouble } from "../double/api-server-double.ts";
-import { JumpingClock } from "../double/jumping-clock.ts";
-import { StatusError } from "../double/object-store.ts";
+import { until } from "../../../support/until.ts";
+import { ApiServerDouble } from "../../../support/operator/double/api-server-double.ts";
+import { JumpingClock } from "../../../support/operator/double/jumping-clock.ts";
+import { StatusError } from "../../../support/operator/double/object-store.ts";
 
 describe("operator: Informer", () => {
   let api: ApiServerDouble;

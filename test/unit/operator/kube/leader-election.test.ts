@@ -2,8 +2,12 @@ import { expect } from "chai";
 import { ApiError } from "../../../../operator/kube/api-connection.ts";
 import type { KubeClient, ObjectName } from "../../../../operator/kube/client.ts";
 import { LeaderElection, LEASE_SECONDS } from "../../../../operator/kube/leader-election.ts";
-import { JumpingClock } from "../double/jumping-clock.ts";
-import { ObjectStore, StatusError, type StoredObject } from "../double/object-store.ts";
+import { JumpingClock } from "../../../support/operator/double/jumping-clock.ts";
+import {
+  ObjectStore,
+  StatusError,
+  type StoredObject,
+} from "../../../support/operator/double/object-store.ts";
 
 const LEASE: ObjectName = { namespace: "dynamokv", name: "dynamokv-operator" };
 const DURATION_MS = LEASE_SECONDS * 1_000;

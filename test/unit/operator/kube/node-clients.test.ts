@@ -6,7 +6,7 @@ import { expect } from "chai";
 import { issueCertificate } from "../../../../node/adapters/certificate-issuer.ts";
 import { generateCa } from "../../../../operator/controller/ca.ts";
 import { type NodeCredentials, NodeClients } from "../../../../operator/kube/node-clients.ts";
-import { makeCluster, makeObservedState, nodeIdOf } from "../observed-cluster.ts";
+import { makeCluster, makeObservedState, nodeIdOf } from "../../../support/operator/observed-cluster.ts";
 
 const RESPONSE_DELAY_MS = 150;
 const STATUS_AND_RING = {

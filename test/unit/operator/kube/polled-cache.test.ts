@@ -5,7 +5,7 @@ import {
   PolledCache,
   type PolledCacheOptions,
 } from "../../../../operator/kube/polled-cache.ts";
-import { makeCluster } from "../observed-cluster.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
 
 describe("operator: PolledCache", () => {
   const cluster = makeCluster();

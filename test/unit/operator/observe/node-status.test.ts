@@ -5,7 +5,7 @@ import type { SuccessfulReport } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import { makeCluster, makeObservedState } from "../observed-cluster.ts";
+import { makeCluster, makeObservedState } from "../../../support/operator/observed-cluster.ts";
 
 describe("operator: the status of a node of another version", () => {
   const rolling = makeObservedState(makeCluster(), [{ upToDate: false }]);

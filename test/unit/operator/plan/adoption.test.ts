@@ -5,7 +5,7 @@ import { findClaimMismatch, layoutRecord } from "../../../../operator/plan/adopt
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import { makeCluster, makeObservedState, zoneOf } from "../observed-cluster.ts";
+import { makeCluster, makeObservedState, zoneOf } from "../../../support/operator/observed-cluster.ts";
 
 type Spec = Partial<DynamoClusterSpec>;
 

@@ -2,7 +2,12 @@ import { expect } from "chai";
 import type { AdminRing } from "../../../../common/api/admin.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
-import { makeCluster, makeObservedState, UNRESPONSIVE, type NodeOverrides } from "../observed-cluster.ts";
+import {
+  makeCluster,
+  makeObservedState,
+  UNRESPONSIVE,
+  type NodeOverrides,
+} from "../../../support/operator/observed-cluster.ts";
 
 const SESSIONS = { name: "sessions", ttlSeconds: 1_800, changesSeconds: 3_600 };
 

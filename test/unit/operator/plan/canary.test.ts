@@ -4,7 +4,12 @@ import { buildNodeViews, type ObservedState } from "../../../../operator/observe
 import { findTrial } from "../../../../operator/plan/canary.ts";
 import { holdsBackTemplate, nextStep } from "../../../../operator/plan/next-step.ts";
 import { expectedPods } from "../../../../operator/plan/pods.ts";
-import { makeCluster, makeObservedState, type NodeOverrides, UNRESPONSIVE } from "../observed-cluster.ts";
+import {
+  makeCluster,
+  makeObservedState,
+  type NodeOverrides,
+  UNRESPONSIVE,
+} from "../../../support/operator/observed-cluster.ts";
 
 const OLD = { upToDate: false };
 const LONG_AGO = "2025-12-31T00:00:00Z";

@@ -8,7 +8,7 @@ import type { Step } from "../../../../operator/plan/step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import { nodeIdOf, makeObservedState } from "../observed-cluster.ts";
+import { nodeIdOf, makeObservedState } from "../../../support/operator/observed-cluster.ts";
 import { makeScalingState } from "../resizing-cluster.ts";
 
 /**

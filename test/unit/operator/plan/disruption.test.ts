@@ -11,7 +11,7 @@ import {
   type NodeOverrides,
   UNRESPONSIVE,
   withNodeStatus,
-} from "../observed-cluster.ts";
+} from "../../../support/operator/observed-cluster.ts";
 import { makeScalingState } from "../resizing-cluster.ts";
 
 const minAvailableOf = (observed: ObservedState): number => planDisruptions(observed).minAvailable;

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
-import { makeCluster, makeObservedState } from "../observed-cluster.ts";
+import { makeCluster, makeObservedState } from "../../../support/operator/observed-cluster.ts";
 import { makeScalingState } from "../resizing-cluster.ts";
 
 describe("operator: the start of hibernation", () => {

@@ -3,7 +3,7 @@ import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { findPartitionedPods } from "../../../../operator/plan/isolation.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { quorumState, summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import { makeObservedState } from "../observed-cluster.ts";
+import { makeObservedState } from "../../../support/operator/observed-cluster.ts";
 
 function isolating(...pods: string[]): ObservedState {
   const observed = makeObservedState();

@@ -7,7 +7,7 @@ import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
 import { buildBlockedStatus, buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import { nodeIdOf, type NodeOverrides, UNRESPONSIVE } from "../observed-cluster.ts";
+import { nodeIdOf, type NodeOverrides, UNRESPONSIVE } from "../../../support/operator/observed-cluster.ts";
 import { makeScalingState, type ScalingScenario } from "../resizing-cluster.ts";
 
 /**

@@ -13,7 +13,7 @@ import {
   type NodeOverrides,
   UNRESPONSIVE,
   withNodeStatus,
-} from "../observed-cluster.ts";
+} from "../../../support/operator/observed-cluster.ts";
 import { makeScalingState } from "../resizing-cluster.ts";
 
 const GIB = 2 ** 30;

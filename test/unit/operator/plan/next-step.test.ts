@@ -10,7 +10,7 @@ import {
   UNRESPONSIVE,
   type NodeOverrides,
   withNodeStatus,
-} from "../observed-cluster.ts";
+} from "../../../support/operator/observed-cluster.ts";
 import { type ScalingScenario, makeScalingState } from "../resizing-cluster.ts";
 
 const EXPAND_STEP = {

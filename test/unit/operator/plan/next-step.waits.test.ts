@@ -1,7 +1,12 @@
 import { expect } from "chai";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
-import { makeCluster, nodeIdOf, makeObservedState, UNRESPONSIVE } from "../observed-cluster.ts";
+import {
+  makeCluster,
+  nodeIdOf,
+  makeObservedState,
+  UNRESPONSIVE,
+} from "../../../support/operator/observed-cluster.ts";
 import { leavePlan, type ScalingScenario, makeScalingState } from "../resizing-cluster.ts";
 
 describe("operator: no step waits for something that only a later step can provide", () => {

@@ -1,6 +1,11 @@
 import { expect } from "chai";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
-import { makeCluster, makeObservedState, type NodeOverrides, UNRESPONSIVE } from "../observed-cluster.ts";
+import {
+  makeCluster,
+  makeObservedState,
+  type NodeOverrides,
+  UNRESPONSIVE,
+} from "../../../support/operator/observed-cluster.ts";
 
 const LONG_AGO = "2025-12-31T20:00:00Z";
 const FULL: NodeOverrides = { state: "read_only" };

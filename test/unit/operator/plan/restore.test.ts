@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import type { FinishedPod } from "../../../../operator/observe/state.ts";
 import { type ObservedRestore, planRestore } from "../../../../operator/plan/restore.ts";
-import { makeCluster } from "../observed-cluster.ts";
-import { makeRestore } from "../restore-sample.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
+import { makeRestore } from "../../../support/operator/restore-sample.ts";
 
 const NOW = "2026-01-02T00:00:00Z";
 const STARTED = "2026-01-01T00:00:00Z";

@@ -15,7 +15,7 @@ import {
   type NodeOverrides,
   UNRESPONSIVE,
   withNodeStatus,
-} from "../observed-cluster.ts";
+} from "../../../support/operator/observed-cluster.ts";
 
 const OUTDATED = { upToDate: false };
 

@@ -4,7 +4,12 @@ import { buildNodeViews, type ObservedState } from "../../../../operator/observe
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { expectedPods } from "../../../../operator/plan/pods.ts";
 import { countBudgetedNodes, leaveToPreview, findScaleBlocker } from "../../../../operator/plan/scale.ts";
-import { makeCluster, nodeIdOf, makeObservedState, UNRESPONSIVE } from "../observed-cluster.ts";
+import {
+  makeCluster,
+  nodeIdOf,
+  makeObservedState,
+  UNRESPONSIVE,
+} from "../../../support/operator/observed-cluster.ts";
 import { leavePlan, type ScalingScenario, makeScalingState, withoutVolume } from "../resizing-cluster.ts";
 
 const RETAIN_SPEC = { storage: { size: "10Gi", reclaimPolicy: "Retain", whenScaled: "Retain" } } as const;

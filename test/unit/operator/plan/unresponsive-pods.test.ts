@@ -3,7 +3,7 @@ import { buildNodeViews } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { expectedPods } from "../../../../operator/plan/pods.ts";
 import { findScaleBlocker } from "../../../../operator/plan/scale.ts";
-import { UNRESPONSIVE } from "../observed-cluster.ts";
+import { UNRESPONSIVE } from "../../../support/operator/observed-cluster.ts";
 import { makeScalingState, withoutVolume } from "../resizing-cluster.ts";
 
 /** Whether a surplus pod that does not respond can be removed depends on which node it could hold. */

@@ -3,7 +3,7 @@ import { LOST_ANNOTATION } from "../../../../operator/api/v1beta1/annotations.ts
 import { podNameOf } from "../../../../operator/observe/members.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
-import { nodeIdOf, UNRESPONSIVE } from "../observed-cluster.ts";
+import { nodeIdOf, UNRESPONSIVE } from "../../../support/operator/observed-cluster.ts";
 import { type ScalingScenario, makeScalingState } from "../resizing-cluster.ts";
 
 /** demo-1 is unresponsive and unreachable because its volume is pinned to a host that is gone. */

@@ -8,7 +8,7 @@ import type { DynamoUser } from "../../../../operator/api/v1beta1/user.ts";
 import { planBuckets } from "../../../../operator/resources/buckets.ts";
 import { containsPattern, grantOf } from "../../../../operator/resources/grants.ts";
 import { clusterUsers, fitUsers } from "../../../../operator/resources/users.ts";
-import { makeCluster } from "../observed-cluster.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
 
 const GIB = 2 ** 30;
 const permissions = ["Read", "Write"] as const;

@@ -3,7 +3,7 @@ import { EXIT } from "../../../../cli/io.ts";
 import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import { backupJob } from "../../../../operator/resources/jobs.ts";
 import { selectorLabels } from "../../../../operator/resources/metadata.ts";
-import { makeCluster, IMAGE } from "../observed-cluster.ts";
+import { makeCluster, IMAGE } from "../../../support/operator/observed-cluster.ts";
 
 const backup = { schedule: "0 3 * * *", retentionCount: 7 };
 

@@ -2,7 +2,7 @@ import type { V1NetworkPolicyPeer } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import { networkPolicy } from "../../../../operator/resources/network.ts";
-import { makeCluster } from "../observed-cluster.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
 
 interface Rule {
   readonly ports: readonly { readonly port: number }[];

@@ -5,7 +5,7 @@ import { clientService } from "../../../../operator/resources/network.ts";
 import { podSecurity, podTemplate } from "../../../../operator/resources/pod.ts";
 import { desiredObjects, disruptionBudget, managedSecret } from "../../../../operator/resources/resources.ts";
 import { resolveTemplate } from "../../../../operator/resources/statefulset.ts";
-import { makeCluster, IMAGE, makeObservedState } from "../observed-cluster.ts";
+import { makeCluster, IMAGE, makeObservedState } from "../../../support/operator/observed-cluster.ts";
 
 const OPERATOR = {
   image: IMAGE,

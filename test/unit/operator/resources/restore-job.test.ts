@@ -2,8 +2,8 @@ import { expect } from "chai";
 import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
 import type { DynamoRestoreSpec } from "../../../../operator/api/v1beta1/restore.ts";
 import { restoreJob } from "../../../../operator/resources/jobs.ts";
-import { makeCluster, IMAGE } from "../observed-cluster.ts";
-import { makeRestore } from "../restore-sample.ts";
+import { makeCluster, IMAGE } from "../../../support/operator/observed-cluster.ts";
+import { makeRestore } from "../../../support/operator/restore-sample.ts";
 
 const s3 = { bucket: "b", prefix: "p", region: "eu", secretName: "keys" };
 const backup = {

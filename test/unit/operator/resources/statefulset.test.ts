@@ -6,7 +6,7 @@ import {
   resolveTemplate,
   statefulSet,
 } from "../../../../operator/resources/statefulset.ts";
-import { makeCluster } from "../observed-cluster.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
 
 function deploy(image: string, metadata: object) {
   const cluster = makeCluster({ image });

@@ -3,7 +3,7 @@ import type { AccessRules } from "../../../../common/api/auth.ts";
 import { checkAccessRules, MAX_ACCESS_BYTES } from "../../../../node/core/auth/acl.ts";
 import type { DynamoUser } from "../../../../operator/api/v1beta1/user.ts";
 import { buildAcl, clusterUsers, fitUsers } from "../../../../operator/resources/users.ts";
-import { makeCluster } from "../observed-cluster.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
 
 const [NOW, TOMORROW] = ["2030-01-31T10:00:00.000Z", "2030-02-01T10:00:00.000Z"] as const;
 const timeIn = (seconds: number): string => new Date(Date.parse(NOW) + seconds * 1_000).toISOString();

@@ -1,8 +1,8 @@
 import { DynamoError } from "../../../../client/errors.ts";
 import { TOPOLOGY_ZONE_LABEL } from "../../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../../../../operator/api/v1beta1/cluster.ts";
-import type { SeededRandom } from "../../../simulator/world/seeded-random.ts";
-import { makeCluster } from "../observed-cluster.ts";
+import type { SeededRandom } from "../../../support/seeded-random.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
 import { type KubernetesModel, MISTAKES, NAMESPACE } from "./kubernetes-model.ts";
 
 /** The owner of a simulated cluster, who keeps its manifests in Git, edits them, and sometimes gets them wrong. */

@@ -10,7 +10,11 @@ import {
   TOPOLOGY_ZONE_LABEL,
   ZONE_LABEL,
 } from "../../../../operator/api/v1beta1/annotations.ts";
-import { ObjectStore, StatusError, type StoredObject } from "../double/object-store.ts";
+import {
+  ObjectStore,
+  StatusError,
+  type StoredObject,
+} from "../../../support/operator/double/object-store.ts";
 import { RingModel, type Volume } from "./ring-model.ts";
 
 /**

@@ -3,7 +3,7 @@ import type { AccessRules } from "../../../../common/api/auth.ts";
 import type { RingChangeRequest } from "../../../../common/api/ring.ts";
 import { DynamoError } from "../../../../client/errors.ts";
 import { readOwners } from "../../../../operator/observe/members.ts";
-import { fakeRingHash, type RingDouble, toAdminRing } from "../double/ring-double.ts";
+import { fakeRingHash, type RingDouble, toAdminRing } from "../../../support/operator/double/ring-double.ts";
 
 /**
  * The nodes of a simulated cluster with N = 3 and R = W = 2: their volumes, connections and ring, and a client that

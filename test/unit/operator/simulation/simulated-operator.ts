@@ -8,9 +8,9 @@ import { Controller } from "../../../../operator/controller/controller.ts";
 import { ApiConnection, ApiError, type ApiRequest } from "../../../../operator/kube/api-connection.ts";
 import { KubeClient } from "../../../../operator/kube/client.ts";
 import { NodeClients } from "../../../../operator/kube/node-clients.ts";
-import type { SeededRandom } from "../../../simulator/world/seeded-random.ts";
-import { applyWrite, parseResourcePath } from "../double/api-server-double.ts";
-import { StatusError, type StoredObject } from "../double/object-store.ts";
+import type { SeededRandom } from "../../../support/seeded-random.ts";
+import { applyWrite, parseResourcePath } from "../../../support/operator/double/api-server-double.ts";
+import { StatusError, type StoredObject } from "../../../support/operator/double/object-store.ts";
 import { type KubernetesModel, MISTAKES } from "./kubernetes-model.ts";
 
 /**

@@ -1,10 +1,10 @@
-import { makeCluster } from "../observed-cluster.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
 import { LOST_ANNOTATION } from "../../../../operator/api/v1beta1/annotations.ts";
 import { generateCa } from "../../../../operator/controller/ca.ts";
 import { encodeSecretData } from "../../../../operator/kube/secret-data.ts";
 import { certificateNames, objectLabels } from "../../../../operator/resources/metadata.ts";
-import { SeededRandom } from "../../../simulator/world/seeded-random.ts";
-import { StatusError } from "../double/object-store.ts";
+import { SeededRandom } from "../../../support/seeded-random.ts";
+import { StatusError } from "../../../support/operator/double/object-store.ts";
 import { Administrator } from "./administrator.ts";
 import { Checker, REACTION_MS, type Violation } from "./checker.ts";
 import { type Disk, KubernetesModel } from "./kubernetes-model.ts";

@@ -1,7 +1,7 @@
 import { Access, checkAccessRules } from "../../../../node/core/auth/acl.ts";
 import type { DynamoCluster } from "../../../../operator/api/v1beta1/cluster.ts";
-import type { SeededRandom } from "../../../simulator/world/seeded-random.ts";
-import { makeCluster } from "../observed-cluster.ts";
+import type { SeededRandom } from "../../../support/seeded-random.ts";
+import { makeCluster } from "../../../support/operator/observed-cluster.ts";
 import { type KubernetesModel, NAMESPACE } from "./kubernetes-model.ts";
 import { latestRing } from "./ring-model.ts";
 

@@ -5,7 +5,12 @@ import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
 import { buildBlockedStatus, buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster, type Failure } from "../../../../operator/status/cluster-summary.ts";
-import { makeCluster, makeObservedState, UNRESPONSIVE, type NodeOverrides } from "../observed-cluster.ts";
+import {
+  makeCluster,
+  makeObservedState,
+  UNRESPONSIVE,
+  type NodeOverrides,
+} from "../../../support/operator/observed-cluster.ts";
 
 /**
  * Pipelines wait for Ready and alerts page people, so Ready must mean that everything is done and every

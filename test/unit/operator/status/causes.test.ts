@@ -12,7 +12,7 @@ import {
   type NodeOverrides,
   UNRESPONSIVE,
   withNodeStatus,
-} from "../observed-cluster.ts";
+} from "../../../support/operator/observed-cluster.ts";
 
 function statusOf(observed: ObservedState): DynamoClusterStatus {
   return buildClusterStatus(summarizeCluster({ observed, step: nextStep(observed), failure: undefined }));

@@ -5,7 +5,12 @@ import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
 import { buildBlockedStatus, buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import { makeCluster, makeObservedState, UNRESPONSIVE, type NodeOverrides } from "../observed-cluster.ts";
+import {
+  makeCluster,
+  makeObservedState,
+  UNRESPONSIVE,
+  type NodeOverrides,
+} from "../../../support/operator/observed-cluster.ts";
 import { leavePlan, makeScalingState } from "../resizing-cluster.ts";
 
 function statusOf(nodeOverrides: readonly NodeOverrides[] = [], paused = false): DynamoClusterStatus {

@@ -4,7 +4,12 @@ import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import { makeCluster, makeObservedState, UNRESPONSIVE, type NodeOverrides } from "../observed-cluster.ts";
+import {
+  makeCluster,
+  makeObservedState,
+  UNRESPONSIVE,
+  type NodeOverrides,
+} from "../../../support/operator/observed-cluster.ts";
 import { leavePlan, makeScalingState } from "../resizing-cluster.ts";
 
 function statusOf(observed: ObservedState) {

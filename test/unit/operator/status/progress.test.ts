@@ -3,7 +3,12 @@ import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
 import { summarizeCluster } from "../../../../operator/status/cluster-summary.ts";
-import { makeCluster, makeObservedState, UNRESPONSIVE, withNodeStatus } from "../observed-cluster.ts";
+import {
+  makeCluster,
+  makeObservedState,
+  UNRESPONSIVE,
+  withNodeStatus,
+} from "../../../support/operator/observed-cluster.ts";
 
 function statusOf(observed: ObservedState) {
   return buildClusterStatus(summarizeCluster({ observed, step: nextStep(observed), failure: undefined }));

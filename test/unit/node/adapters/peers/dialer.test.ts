@@ -9,8 +9,8 @@ import {
 import { formatHostAndPort, isWildcard } from "../../../../../node/config/values.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { FakeClock } from "../../../fake-clock.ts";
-import { until } from "../../../until.ts";
-import { newNodeId } from "./peer-fixture.ts";
+import { until } from "../../../../support/until.ts";
+import { newNodeId } from "../../../../support/real/peer-fixture.ts";
 
 const ONE: PeerAddress = { host: "127.0.0.1", port: 1 };
 const TWO: PeerAddress = { host: "127.0.0.1", port: 2 };

@@ -12,9 +12,9 @@ import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { FRAME, linkFrame } from "../../../../../node/core/rpc/frames.ts";
 import { encodeHello, type Hello } from "../../../../../node/core/rpc/handshake.ts";
 import * as exchange from "../../../../../node/core/rpc/handshake.ts";
-import { certificate } from "../../../../certificates.ts";
+import { certificate } from "../../../../support/certificates.ts";
 import { FakeClock } from "../../../fake-clock.ts";
-import { until } from "../../../until.ts";
+import { until } from "../../../../support/until.ts";
 import {
   newNodeId,
   openSocket,
@@ -24,7 +24,7 @@ import {
   startPair,
   stopAll,
   type TestNode,
-} from "./peer-fixture.ts";
+} from "../../../../support/real/peer-fixture.ts";
 
 const KEY = new Uint8Array(32).fill(7);
 
@@ -416,7 +416,7 @@ describe("TLS between peers", () => {
   it("does not respond to a plaintext hello", async () => {
     const node = await startNode();
     const { socket, received } = await openSocket(node.transport.listening);
-    socket.write(readFileSync(new URL("../../../../../test/golden/hello-foreground.bin", import.meta.url)));
+    socket.write(readFileSync(new URL("../../../../fixtures/golden/hello-foreground.bin", import.meta.url)));
     await once(socket, "close");
     expect(received()).to.have.length(0);
   });

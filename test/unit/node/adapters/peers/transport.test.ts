@@ -1,8 +1,15 @@
 import { connect, createServer, type Socket } from "node:net";
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { until } from "../../../until.ts";
-import { newNodeId, openSocket, startNode, startPair, stopAll, twoNodeIds } from "./peer-fixture.ts";
+import { until } from "../../../../support/until.ts";
+import {
+  newNodeId,
+  openSocket,
+  startNode,
+  startPair,
+  stopAll,
+  twoNodeIds,
+} from "../../../../support/real/peer-fixture.ts";
 
 describe("peer transport", () => {
   afterEach(stopAll);

@@ -15,8 +15,8 @@ import {
 } from "../../../../../node/core/storage/messages.ts";
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
 import { PipePair } from "../../core/storage/pipe-pair.ts";
-import { countingRandom, keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
-import { flipBit, listPages } from "./flip-bit.ts";
+import { countingRandom, keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
+import { flipBit, listPages } from "../../../../support/real/flip-bit.ts";
 
 const cacheBytes = 1 << 20;
 const random = countingRandom(9_000);

@@ -9,7 +9,7 @@ import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts"
 import { encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyRecord, put } from "../../../../../node/core/version/record.ts";
 import { emptyVectorClock, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { keyNamed, OWNER_A, OWNER_B, writeOf } from "../../core/storage/sample-writes.ts";
+import { keyNamed, OWNER_A, OWNER_B, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
 describe("SqliteDatabase: running counts", () => {
   let directory: string;

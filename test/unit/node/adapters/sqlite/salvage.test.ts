@@ -9,9 +9,9 @@ import { salvageDatabase } from "../../../../../node/adapters/sqlite/salvage.ts"
 import type { DatabaseName, StoreIdentity } from "../../../../../node/core/ports/database.ts";
 import { verifyRows } from "../../../../../node/core/storage/reader/verify.ts";
 import { checkRow, lossMarker } from "../../../../../node/core/storage/rows.ts";
-import { keyNamed, OWNER_A, writeOf } from "../../core/storage/sample-writes.ts";
+import { keyNamed, OWNER_A, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../../core/storage/store-harness.ts";
-import { findOffset, flipBit, listPages, type Page, zeroBlock } from "./flip-bit.ts";
+import { findOffset, flipBit, listPages, type Page, zeroBlock } from "../../../../support/real/flip-bit.ts";
 
 /** The index needs an internal page. */
 const KEYS = Array.from({ length: 300 }, (_, i) => `<key-${i}>`);

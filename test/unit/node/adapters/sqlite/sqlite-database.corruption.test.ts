@@ -9,9 +9,9 @@ import type { ReplicaStore } from "../../../../../node/core/ports/replica-store.
 import { RecordCache } from "../../../../../node/core/storage/cache.ts";
 import { leafOf } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
+import { keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../../core/storage/store-harness.ts";
-import { flipBit, findOffset } from "./flip-bit.ts";
+import { flipBit, findOffset } from "../../../../support/real/flip-bit.ts";
 
 const cacheBytes = 1 << 20;
 const VALUE = "what rots is somewhere in here".repeat(20);

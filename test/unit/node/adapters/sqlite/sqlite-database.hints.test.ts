@@ -9,7 +9,7 @@ import { NO_OWNER } from "../../../../../node/core/ports/node-store.ts";
 import { repairHintRow } from "../../../../../node/core/storage/writer/hints.ts";
 import { encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyRecord } from "../../../../../node/core/version/record.ts";
-import { keyNamed, OWNER_A, OWNER_B } from "../../core/storage/sample-writes.ts";
+import { keyNamed, OWNER_A, OWNER_B } from "../../../../support/virtual/sample-writes.ts";
 
 const { position, ...key } = keyNamed("ada");
 const record = encodeRecord(emptyRecord(key));

@@ -6,9 +6,9 @@ import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts"
 import type { HintBatch, PendingHint } from "../../../../../node/core/ports/node-store.ts";
 import { partitionOf } from "../../../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { keyNamed, OWNER_A, OWNER_B, writeOf } from "../../core/storage/sample-writes.ts";
+import { keyNamed, OWNER_A, OWNER_B, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../../core/storage/store-harness.ts";
-import { flipBit, findOffset } from "./flip-bit.ts";
+import { flipBit, findOffset } from "../../../../support/real/flip-bit.ts";
 
 const NAMES = ["first", "cart", "third"];
 const PAGE_BYTES = 4_096;

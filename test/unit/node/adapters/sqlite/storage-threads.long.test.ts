@@ -5,8 +5,8 @@ import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import { SCHEMA_VERSION } from "../../../../../node/adapters/sqlite/schema.ts";
 import { DatabaseError } from "../../../../../node/core/ports/database.ts";
-import { until } from "../../../until.ts";
-import { keyNamed, OWNER_A, OWNER_B, seenDots, writeOf } from "../../core/storage/sample-writes.ts";
+import { until } from "../../../../support/until.ts";
+import { keyNamed, OWNER_A, OWNER_B, seenDots, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { MEBIBYTE, put, threadedStorage, readValues } from "./threaded-storage.ts";
 
 describe("startStorage under load and across restarts", () => {

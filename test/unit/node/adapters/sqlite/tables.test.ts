@@ -8,7 +8,7 @@ import { DatabaseError } from "../../../../../node/core/ports/database.ts";
 import { LEAF_COUNT } from "../../../../../node/core/ports/replica-store.ts";
 import { leafOf } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { readStoredTree, computeTree } from "../../core/storage/merkle/tree-model.ts";
-import { keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
+import { keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../../core/storage/store-harness.ts";
 
 const at = (first: number): Uint8Array => new Uint8Array(16).fill(first);

@@ -9,7 +9,7 @@ import {
 } from "../../../../../node/adapters/sqlite/threads.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { keyNamed, writeOf } from "../../core/storage/sample-writes.ts";
+import { keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
 export const MEBIBYTE = 1024 * 1024;
 

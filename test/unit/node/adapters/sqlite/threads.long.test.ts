@@ -3,8 +3,8 @@ import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import { DatabaseError } from "../../../../../node/core/ports/database.ts";
-import { eventually } from "../../../until.ts";
-import { keyNamed, OWNER_A, seenDots, writeOf } from "../../core/storage/sample-writes.ts";
+import { eventually } from "../../../../support/until.ts";
+import { keyNamed, OWNER_A, seenDots, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { MEBIBYTE, put, threadedStorage, readValues } from "./threaded-storage.ts";
 
 describe("startStorage", () => {

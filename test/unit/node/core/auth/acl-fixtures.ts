@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { AclReplicator } from "../../../../../node/core/auth/acl-replicator.ts";
 import type { AccessRules, Anonymous } from "../../../../../node/core/auth/acl.ts";
-import { createRpc, idleRuntime } from "../rpc/rpc-fixtures.ts";
+import { createRpc, idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
 
 export const PASSWORD = "a-password-of-more-than-32-characters";
 export const OTHER_PASSWORD = "another-password-of-32-characters-or-more";

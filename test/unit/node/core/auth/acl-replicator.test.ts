@@ -1,6 +1,10 @@
 import { expect } from "chai";
 import type { AccessRules } from "../../../../../node/core/auth/acl.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../support/virtual/cluster-harness.ts";
 import { PASSWORD, rulesFor, sha256 } from "./acl-fixtures.ts";
 
 const carts = rulesFor([{ name: "carts", permissions: ["read"] }]);

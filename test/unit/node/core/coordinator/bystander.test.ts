@@ -2,10 +2,10 @@ import { mock } from "node:test";
 import { expect } from "chai";
 import { encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
-import { execute, userNamed } from "../../../../simulator/world/execute.ts";
+import { execute, userNamed } from "../../../../support/virtual/world/execute.ts";
 import { set } from "../version/document-writes.ts";
-import { noOptions } from "./coordinator-harness.ts";
-import { connect, type KeyClient, NONE } from "./key-client.ts";
+import { noOptions } from "../../../../support/virtual/coordinator-harness.ts";
+import { connect, type KeyClient, NONE } from "../../../../support/virtual/key-client.ts";
 
 /** Requests that look cheap to admission control must not hold up the others. */
 

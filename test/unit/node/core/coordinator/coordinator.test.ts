@@ -1,7 +1,11 @@
 import { expect } from "chai";
 import type { RequestError, RequestErrorCode } from "../../../../../node/core/coordinator/types.ts";
-import { makeMembers } from "../reconfig/ring-fixtures.ts";
-import { CART, CoordinatorHarness, type SentRequest } from "./coordinator-harness.ts";
+import { makeMembers } from "../../../../support/virtual/ring-fixtures.ts";
+import {
+  CART,
+  CoordinatorHarness,
+  type SentRequest,
+} from "../../../../support/virtual/coordinator-harness.ts";
 
 function failed(code: RequestErrorCode, maybeApplied = false): RequestError {
   return { kind: "failed", code, message: code, maybeApplied, context: new Uint8Array(0) };

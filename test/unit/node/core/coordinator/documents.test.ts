@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import type { RequestedTimeToLive } from "../../../../../node/core/coordinator/types.ts";
 import type { DocumentOperation } from "../../../../../node/core/version/document-update.ts";
-import { execute } from "../../../../simulator/world/execute.ts";
-import { noOptions } from "./coordinator-harness.ts";
-import { connect, type KeyClient } from "./key-client.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
+import { noOptions } from "../../../../support/virtual/coordinator-harness.ts";
+import { connect, type KeyClient } from "../../../../support/virtual/key-client.ts";
 
 const MINUTE_MS = 60_000;
 const ALONE = { options: { ...noOptions, r: 1, w: 1 } };

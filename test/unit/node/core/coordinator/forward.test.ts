@@ -26,9 +26,15 @@ import {
   parseActorId,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import { makeMembers } from "../reconfig/ring-fixtures.ts";
-import { requestOf } from "../rpc/rpc-fixtures.ts";
-import { CART, CoordinatorHarness, hash, type SentRequest, replicaRead } from "./coordinator-harness.ts";
+import { makeMembers } from "../../../../support/virtual/ring-fixtures.ts";
+import { requestOf } from "../../../../support/virtual/rpc-fixtures.ts";
+import {
+  CART,
+  CoordinatorHarness,
+  hash,
+  type SentRequest,
+  replicaRead,
+} from "../../../../support/virtual/coordinator-harness.ts";
 
 const written: OperationResult = { kind: "written", context: new Uint8Array(0) };
 

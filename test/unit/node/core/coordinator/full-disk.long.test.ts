@@ -3,10 +3,10 @@ import { encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import type { ClientKeyOperation } from "../../../../../node/core/coordinator/conditional/key-operations.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
-import { execute } from "../../../../simulator/world/execute.ts";
-import type { TestNode } from "../cluster-harness.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
+import type { TestNode } from "../../../../support/virtual/cluster-harness.ts";
 import { remove, set } from "../version/document-writes.ts";
-import { connect, type KeyClient, NONE } from "./key-client.ts";
+import { connect, type KeyClient, NONE } from "../../../../support/virtual/key-client.ts";
 
 /** test/faults/full-cluster.test.ts fills real volumes. */
 

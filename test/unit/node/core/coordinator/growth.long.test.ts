@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import { recordLimits } from "../../../../../node/core/version/limits.ts";
-import { execute } from "../../../../simulator/world/execute.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
 import { increment, set } from "../version/document-writes.ts";
-import { connect } from "./key-client.ts";
+import { connect } from "../../../../support/virtual/key-client.ts";
 
 const RESTARTS = 1_000;
 

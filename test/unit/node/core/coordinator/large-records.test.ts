@@ -5,8 +5,8 @@ import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import { redisBucket } from "../../../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../../../../../node/core/version/document.ts";
-import { execute, userNamed } from "../../../../simulator/world/execute.ts";
-import { connect, type KeyClient, NONE, textsOf } from "./key-client.ts";
+import { execute, userNamed } from "../../../../support/virtual/world/execute.ts";
+import { connect, type KeyClient, NONE, textsOf } from "../../../../support/virtual/key-client.ts";
 
 /** The work and the memory for records at the limits. */
 

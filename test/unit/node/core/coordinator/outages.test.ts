@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { attempt } from "../../../../integration/json-requests.ts";
-import { inVirtualTime } from "../../../../scenarios/virtual-cluster.ts";
+import { attempt } from "../../../../support/api/json-requests.ts";
+import { inVirtualTime } from "../../../../support/virtual/virtual-cluster.ts";
 
 /** test/scenarios/outages.txt has what becomes of the data. */
 describe("a get that reaches no owner", () => {

@@ -3,8 +3,14 @@ import { ByteReader } from "../../../../../node/core/codec/bytes.ts";
 import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
 import { readVectorClock } from "../../../../../node/core/version/codec.ts";
-import { makeMembers } from "../reconfig/ring-fixtures.ts";
-import { CART, CoordinatorHarness, NOW_MS, replicaRead, SESSION } from "./coordinator-harness.ts";
+import { makeMembers } from "../../../../support/virtual/ring-fixtures.ts";
+import {
+  CART,
+  CoordinatorHarness,
+  NOW_MS,
+  replicaRead,
+  SESSION,
+} from "../../../../support/virtual/coordinator-harness.ts";
 
 const members = makeMembers(5);
 const PLAIN = { context: undefined };

@@ -1,7 +1,13 @@
 import { expect } from "chai";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
-import { makeMembers } from "../reconfig/ring-fixtures.ts";
-import { CoordinatorHarness, NOW_MS, type SentRequest, replicaRead, SESSION } from "./coordinator-harness.ts";
+import { makeMembers } from "../../../../support/virtual/ring-fixtures.ts";
+import {
+  CoordinatorHarness,
+  NOW_MS,
+  type SentRequest,
+  replicaRead,
+  SESSION,
+} from "../../../../support/virtual/coordinator-harness.ts";
 
 const TTL_MS = 1_800_000;
 const MAX_MS = 12 * 3_600_000;

@@ -3,8 +3,8 @@ import { decodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import { requestError } from "../../../../../node/core/coordinator/quorum/plan.ts";
 import type { ReadResult, RequestOptions } from "../../../../../node/core/coordinator/types.ts";
 import type { DocumentOperation } from "../../../../../node/core/version/document-update.ts";
-import { makeMembers } from "../reconfig/ring-fixtures.ts";
-import { CoordinatorHarness, DOCUMENT, noOptions } from "./coordinator-harness.ts";
+import { makeMembers } from "../../../../support/virtual/ring-fixtures.ts";
+import { CoordinatorHarness, DOCUMENT, noOptions } from "../../../../support/virtual/coordinator-harness.ts";
 
 const INCREMENT: DocumentOperation = { op: "increment", path: [], by: 1n };
 

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { connect, type Write } from "./key-client.ts";
+import { connect, type Write } from "../../../../support/virtual/key-client.ts";
 
 describe("a node that restarts, and hears only a clock that is far behind", () => {
   const cases: [bucket: string, name: string, fields: Write][] = [

@@ -2,8 +2,8 @@ import { expect } from "chai";
 import { ClusterClock } from "../../../../../node/core/membership/cluster-clock.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { nodeId } from "../reconfig/ring-fixtures.ts";
-import { idleRuntime } from "../rpc/rpc-fixtures.ts";
+import { nodeId } from "../../../../support/virtual/ring-fixtures.ts";
+import { idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
 
 const DAY_MS = 86_400_000;
 const START_MS = Date.UTC(2026, 0, 1);

@@ -5,8 +5,8 @@ import {
   DETECTOR,
   FailureDetector,
 } from "../../../../../node/core/membership/failure-detector.ts";
-import { scaled } from "../../../../property-defaults.ts";
-import { nodeId } from "../reconfig/ring-fixtures.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
+import { nodeId } from "../../../../support/virtual/ring-fixtures.ts";
 
 const peer = nodeId(1);
 const other = nodeId(2);

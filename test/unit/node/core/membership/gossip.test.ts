@@ -2,8 +2,12 @@ import { expect } from "chai";
 import { GOSSIP_DIGEST, GOSSIP_PUSH } from "../../../../../node/core/membership/gossip.ts";
 import { MAX_DOWN } from "../../../../../node/core/membership/member-table.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { ClusterHarness, type ClusterOptions, type TestNode } from "../cluster-harness.ts";
-import { makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
+import {
+  ClusterHarness,
+  type ClusterOptions,
+  type TestNode,
+} from "../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 import { makeEntry } from "./member-entries.ts";
 
 const ring = makeRing({ members: makeMembers(5), partitions: 8 });

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { startCluster, type TestNode } from "../cluster-harness.ts";
-import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+import { startCluster, type TestNode } from "../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 import { LoadedCluster, slowDown, start } from "./loaded-cluster.ts";
 
 describe("slow nodes", () => {

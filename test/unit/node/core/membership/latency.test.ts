@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { noOptions } from "../coordinator/coordinator-harness.ts";
+import { noOptions } from "../../../../support/virtual/coordinator-harness.ts";
 import { start } from "./loaded-cluster.ts";
 
 describe("slow nodes", () => {

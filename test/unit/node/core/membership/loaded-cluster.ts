@@ -1,9 +1,13 @@
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import type { EndpointName } from "../../../../../node/core/rpc/endpoint.ts";
-import { execute } from "../../../../simulator/world/execute.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
-import { noOptions } from "../coordinator/coordinator-harness.ts";
-import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../support/virtual/cluster-harness.ts";
+import { noOptions } from "../../../../support/virtual/coordinator-harness.ts";
+import { makeMembers, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 const utf8 = new TextEncoder();
 const REQUEST_INTERVAL_MS = 20;

@@ -4,7 +4,7 @@ import {
   type OwnDescription,
 } from "../../../../../node/core/membership/member-table.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { nodeId } from "../reconfig/ring-fixtures.ts";
+import { nodeId } from "../../../../support/virtual/ring-fixtures.ts";
 
 export function describeNode(n: number, overrides: Partial<OwnDescription> = {}): OwnDescription {
   return {

@@ -10,8 +10,8 @@ import {
   MAX_NON_MEMBERS,
 } from "../../../../../node/core/membership/member-table.ts";
 import { MAX_CHANGED_NODES } from "../../../../../node/core/reconfig/plan.ts";
-import { scaled } from "../../../../property-defaults.ts";
-import { nodeId } from "../reconfig/ring-fixtures.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
+import { nodeId } from "../../../../support/virtual/ring-fixtures.ts";
 import { describeNode, makeEntry, makeTable } from "./member-entries.ts";
 
 /** One push-pull exchange, after which both tables have the newer entry of every node. */

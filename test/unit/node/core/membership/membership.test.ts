@@ -5,8 +5,8 @@ import { HealthMonitor, Membership } from "../../../../../node/core/membership/m
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
-import { makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
-import { DirectRpc, idleRuntime } from "../rpc/rpc-fixtures.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
+import { DirectRpc, idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
 import { describeNode, makeEntry } from "./member-entries.ts";
 
 const self = nodeId(0);

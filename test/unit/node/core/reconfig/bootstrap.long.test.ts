@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { nodeName } from "../../../../../node/core/node-id.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { type Fault, ReconfigHarness } from "./reconfig-helpers.ts";
 
 const FAULTS: readonly Fault[] = ["drop_request", "drop_response", "crash_before", "crash_after"];

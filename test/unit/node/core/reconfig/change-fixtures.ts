@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { type ChangePlan, type ChangeRequest, planChange } from "../../../../../node/core/reconfig/plan.ts";
 import type { Ring, RingMember } from "../../../../../node/core/ring/ring.ts";
-import { member, makeMembers, makeRing, ringStoreId } from "./ring-fixtures.ts";
+import { member, makeMembers, makeRing, ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";
 
 /** Plans a change, and throws if the request is invalid. */
 export function mustPlan(ring: Ring, request: ChangeRequest): ChangePlan {

@@ -3,7 +3,7 @@ import { checkSubmission, ChangeSubmissions } from "../../../../../node/core/rec
 import type { ServingRing } from "../../../../../node/core/reconfig/ring-state.ts";
 import { join } from "./change-fixtures.ts";
 import { applyChange } from "./step-fixtures.ts";
-import { member, makeMembers, makeRing } from "./ring-fixtures.ts";
+import { member, makeMembers, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 describe("a joining node that has not reported its ring store yet", () => {
   it("is reported as starting, without advice to delete a file", async () => {

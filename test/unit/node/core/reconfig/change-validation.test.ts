@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { MAX_CHANGED_NODES, validateChange } from "../../../../../node/core/reconfig/plan.ts";
 import type { RingChange } from "../../../../../node/core/ring/ring.ts";
 import { join, leave, replace } from "./change-fixtures.ts";
-import { member, makeMembers, makeRing } from "./ring-fixtures.ts";
+import { member, makeMembers, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 describe("ring change validation", () => {
   const members = makeMembers(4);

@@ -8,7 +8,13 @@ import {
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { join, leave } from "./change-fixtures.ts";
 import { applyChange } from "./step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing, ringStoreId } from "./ring-fixtures.ts";
+import {
+  member,
+  makeMembers,
+  nodeId,
+  makeRing,
+  ringStoreId,
+} from "../../../../support/virtual/ring-fixtures.ts";
 
 const DAY_MS = 86_400_000;
 const stable = makeRing({ members: makeMembers(3), partitions: 8 });

@@ -4,10 +4,10 @@ import { applyStep, stepBetween } from "../../../../../node/core/reconfig/transi
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import { departedOf, fence, isEvicted, type Ring, votersOf } from "../../../../../node/core/ring/ring.ts";
 import type { NodeSettings } from "../../../../../node/core/settings.ts";
-import { ClusterHarness, type TestNode } from "../cluster-harness.ts";
-import { KeyClient } from "../coordinator/key-client.ts";
+import { ClusterHarness, type TestNode } from "../../../../support/virtual/cluster-harness.ts";
+import { KeyClient } from "../../../../support/virtual/key-client.ts";
 import { join, leave, replace } from "./change-fixtures.ts";
-import { makeMembers, makeRing, member, nodeId } from "./ring-fixtures.ts";
+import { makeMembers, makeRing, member, nodeId } from "../../../../support/virtual/ring-fixtures.ts";
 import { applyChange, makeBeginStep, mustApplyStep } from "./step-fixtures.ts";
 
 describe("the step that forgets nodes", () => {

@@ -4,11 +4,16 @@ import { computeMoves, cutoverBlockers } from "../../../../../node/core/reconfig
 import { positionOf, type Ring, survivorsOf } from "../../../../../node/core/ring/ring.ts";
 import { REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import { NO_BALLOT } from "../../../../../node/core/version/consensus.ts";
-import { execute } from "../../../../simulator/world/execute.ts";
-import { type ClusterHarness, type ClusterOptions, startCluster, type TestNode } from "../cluster-harness.ts";
-import { KeyClient, NONE } from "../coordinator/key-client.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
+import {
+  type ClusterHarness,
+  type ClusterOptions,
+  startCluster,
+  type TestNode,
+} from "../../../../support/virtual/cluster-harness.ts";
+import { KeyClient, NONE } from "../../../../support/virtual/key-client.ts";
 import { leave, replace } from "./change-fixtures.ts";
-import { makeMembers, makeRing, member } from "./ring-fixtures.ts";
+import { makeMembers, makeRing, member } from "../../../../support/virtual/ring-fixtures.ts";
 import { applyChange, mustApplyStep } from "./step-fixtures.ts";
 
 /** The mutants in test/simulator/mutants/disaster-mutants.ts break one of these rules each. */

@@ -15,7 +15,13 @@ import {
   survivorsOf,
   type RingMember,
 } from "../../../../../node/core/ring/ring.ts";
-import { member, makeMembers, nodeId, makeRing, ringStoreId } from "./ring-fixtures.ts";
+import {
+  member,
+  makeMembers,
+  nodeId,
+  makeRing,
+  ringStoreId,
+} from "../../../../support/virtual/ring-fixtures.ts";
 
 /** The implementation under test, or a mutant of it. */
 export interface Paxos {

@@ -17,7 +17,7 @@ import {
 import { ringDigest } from "../../../../../node/core/ring/document.ts";
 import { join } from "./change-fixtures.ts";
 import { applyChange } from "./step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "./ring-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 const stable = makeRing({ members: makeMembers(3), partitions: 8 });
 const [one, two] = [stable, applyChange(stable, join(member(3))).transfer].map((ring) => ({

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { handlePaxosRequest, Proposal } from "../../../../../node/core/reconfig/paxos.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { PAXOS, type Paxos } from "./paxos-cluster.ts";
 import { runSchedule } from "./paxos-schedule.ts";
 import { type Mutation, loadPaxosMutant } from "./mutated-paxos.ts";

@@ -14,7 +14,13 @@ import { ringDigest } from "../../../../../node/core/ring/document.ts";
 import type { RingWithDigest, Ring } from "../../../../../node/core/ring/ring.ts";
 import { join, leave } from "./change-fixtures.ts";
 import { makeBeginStep, applyChange, mustApplyStep } from "./step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing, ringStoreId } from "./ring-fixtures.ts";
+import {
+  member,
+  makeMembers,
+  nodeId,
+  makeRing,
+  ringStoreId,
+} from "../../../../support/virtual/ring-fixtures.ts";
 
 const withDigest = (ring: Ring): RingWithDigest => ({ ring, digest: ringDigest(ring, md5Digester) });
 const stable = makeRing({ members: makeMembers(3), partitions: 8 });

@@ -3,9 +3,9 @@ import fc from "fast-check";
 import { type ChangeRequest, planChange, previewChange } from "../../../../../node/core/reconfig/plan.ts";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { join, leave, mustPlan, replace, ringAfter, changeScenarios } from "./change-fixtures.ts";
-import { countLoads, member, makeMembers, makeRing } from "./ring-fixtures.ts";
+import { countLoads, member, makeMembers, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 const spread = (loads: readonly number[]): number => Math.max(...loads) - Math.min(...loads);
 

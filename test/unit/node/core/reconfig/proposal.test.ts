@@ -13,7 +13,13 @@ import { ringDigest } from "../../../../../node/core/ring/document.ts";
 import type { RingWithDigest, Ring } from "../../../../../node/core/ring/ring.ts";
 import { join } from "./change-fixtures.ts";
 import { applyChange } from "./step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing, ringStoreId } from "./ring-fixtures.ts";
+import {
+  member,
+  makeMembers,
+  nodeId,
+  makeRing,
+  ringStoreId,
+} from "../../../../support/virtual/ring-fixtures.ts";
 
 const withDigest = (ring: Ring): RingWithDigest => ({ ring, digest: ringDigest(ring, md5Digester) });
 const active = withDigest(makeRing({ members: makeMembers(5), partitions: 8 }));

@@ -8,7 +8,7 @@ import type { RingState } from "../../../../../node/core/reconfig/ring-state.ts"
 import { decodeRingState } from "../../../../../node/core/reconfig/ring-store.ts";
 import type { BootstrapRequest } from "../../../../../node/core/ring/document.ts";
 import { decodeEnvelope } from "../../../../../node/core/rpc/messages.ts";
-import { ClusterHarness, type Message, type TestNode } from "../cluster-harness.ts";
+import { ClusterHarness, type Message, type TestNode } from "../../../../support/virtual/cluster-harness.ts";
 
 export type Fault = "drop_request" | "drop_response" | "crash_before" | "crash_after";
 

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { countReplicasMoved, computeMoves } from "../../../../../node/core/reconfig/transitions.ts";
 import { applyChange } from "./step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "./ring-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 describe("count of moved replicas", () => {
   const stable = makeRing({ members: makeMembers(3), partitions: 16 });

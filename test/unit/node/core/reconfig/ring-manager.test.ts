@@ -10,12 +10,12 @@ import type { Step } from "../../../../../node/core/reconfig/transitions.ts";
 import { createFirstRing, ringDigest } from "../../../../../node/core/ring/document.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import type { Endpoint } from "../../../../../node/core/rpc/endpoint.ts";
-import { execute } from "../../../../simulator/world/execute.ts";
-import type { Message } from "../cluster-harness.ts";
-import { keyNamed } from "../storage/sample-writes.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
+import type { Message } from "../../../../support/virtual/cluster-harness.ts";
+import { keyNamed } from "../../../../support/virtual/sample-writes.ts";
 import { makeBeginStep, applyChange, mustApplyStep } from "./step-fixtures.ts";
 import { ReconfigHarness } from "./reconfig-helpers.ts";
-import { ringStoreId } from "./ring-fixtures.ts";
+import { ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";
 
 /** Writes a ring to a node's disk as its active ring, and restarts the node. */
 function restartWithRing(cluster: ReconfigHarness, n: number, ring: Ring): Promise<void> {

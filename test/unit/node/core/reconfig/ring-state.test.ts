@@ -3,7 +3,7 @@ import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { decideActivation } from "../../../../../node/core/reconfig/ring-state.ts";
 import { ringDigest } from "../../../../../node/core/ring/document.ts";
 import { withDeparted, type Ring } from "../../../../../node/core/ring/ring.ts";
-import { makeMembers, nodeId, makeRing } from "./ring-fixtures.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 const withDigest = (ring: Ring) => ({ ring, digest: ringDigest(ring, md5Digester) });
 const stable = makeRing({ members: makeMembers(3), partitions: 8 });

@@ -10,7 +10,13 @@ import { ringDigest, RingInvalid } from "../../../../../node/core/ring/document.
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { join } from "./change-fixtures.ts";
 import { applyChange } from "./step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing, ringStoreId } from "./ring-fixtures.ts";
+import {
+  member,
+  makeMembers,
+  nodeId,
+  makeRing,
+  ringStoreId,
+} from "../../../../support/virtual/ring-fixtures.ts";
 
 const withDigest = (ring: Ring) => ({ ring, digest: ringDigest(ring, md5Digester) });
 const stable = makeRing({ members: makeMembers(3), partitions: 8 });

@@ -2,7 +2,7 @@ import type { ChangeRequest } from "../../../../../node/core/reconfig/plan.ts";
 import { type Step, applyStep } from "../../../../../node/core/reconfig/transitions.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { mustPlan } from "./change-fixtures.ts";
-import { ringStoreId } from "./ring-fixtures.ts";
+import { ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";
 
 /** Applies a step, and throws if it is invalid. */
 export function mustApplyStep(ring: Ring, step: Step): Ring {

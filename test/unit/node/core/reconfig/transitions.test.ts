@@ -14,10 +14,16 @@ import {
   transferSources,
 } from "../../../../../node/core/reconfig/transitions.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { join, leave, mustPlan, replace, changeScenarios } from "./change-fixtures.ts";
 import { makeBeginStep, applyChange, mustApplyStep } from "./step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing, ringStoreId } from "./ring-fixtures.ts";
+import {
+  member,
+  makeMembers,
+  nodeId,
+  makeRing,
+  ringStoreId,
+} from "../../../../support/virtual/ring-fixtures.ts";
 
 const stable = makeRing({ members: makeMembers(4), partitions: 64 });
 const { transfer, cutover, ended, canceled } = applyChange(stable, join(member(4)));

@@ -5,12 +5,16 @@ import { partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
 import { isPartial } from "../../../../../node/core/storage/rows.ts";
 import { entityTag } from "../../../../../node/core/version/context.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
-import { execute } from "../../../../simulator/world/execute.ts";
-import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
-import { noOptions } from "../coordinator/coordinator-harness.ts";
-import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
-import { idleRuntime } from "../rpc/rpc-fixtures.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
+import { toRowKey } from "../../../../support/virtual/world/simulated-disk.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../support/virtual/cluster-harness.ts";
+import { noOptions } from "../../../../support/virtual/coordinator-harness.ts";
+import { makeMembers, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
+import { idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
 
 const EMPTY = new Uint8Array(0);
 const CART = { bucket: encodeUtf8("carts"), key: encodeUtf8("k") };

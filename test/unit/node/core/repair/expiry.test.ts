@@ -5,8 +5,8 @@ import { readError } from "../../../../../node/core/ports/replica-store.ts";
 import { ExpirySweeper } from "../../../../../node/core/repair/expiry.ts";
 import type { Runtime } from "../../../../../node/core/ports/runtime.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
-import { connect, NONE } from "../coordinator/key-client.ts";
-import { idleRuntime } from "../rpc/rpc-fixtures.ts";
+import { connect, NONE } from "../../../../support/virtual/key-client.ts";
+import { idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
 
 const MINUTE_MS = 60_000;
 

@@ -8,8 +8,8 @@ import {
 } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
-import { ClusterHarness, type InterceptedCall } from "../cluster-harness.ts";
-import { keyNamed } from "../storage/sample-writes.ts";
+import { ClusterHarness, type InterceptedCall } from "../../../../support/virtual/cluster-harness.ts";
+import { keyNamed } from "../../../../support/virtual/sample-writes.ts";
 
 export const INTERVAL_MS = defaultSettings.handoffIntervalMs;
 

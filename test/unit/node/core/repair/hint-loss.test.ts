@@ -4,8 +4,8 @@ import type { HintsLoss, OpenedStore } from "../../../../../node/core/ports/data
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import { HintLosses } from "../../../../../node/core/repair/hint-loss.ts";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
-import { makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
-import { DirectRpc, idleRuntime } from "../rpc/rpc-fixtures.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
+import { DirectRpc, idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
 import { storePoint, initialGcEpochs } from "./recovery/store-points.ts";
 
 const settle = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve));

@@ -6,8 +6,8 @@ import { writeOwnersOf, computeRoutes } from "../../../../../node/core/ring/pref
 import { partitionOf, type Ring } from "../../../../../node/core/ring/ring.ts";
 import { join, leave } from "../reconfig/change-fixtures.ts";
 import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
-import { keyNamed } from "../storage/sample-writes.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
+import { keyNamed } from "../../../../support/virtual/sample-writes.ts";
 import { type Handoff, INTERVAL_MS, startHandoff } from "./handoff-helpers.ts";
 
 const MAX_PAUSE_MS = 5_000;

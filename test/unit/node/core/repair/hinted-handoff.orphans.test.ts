@@ -3,9 +3,9 @@ import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { HANDOFF } from "../../../../../node/core/repair/hinted-handoff.ts";
 import { computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import { partitionOf } from "../../../../../node/core/ring/ring.ts";
-import { valuesOf } from "../cluster-harness.ts";
-import { makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
-import { keyNamed } from "../storage/sample-writes.ts";
+import { valuesOf } from "../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
+import { keyNamed } from "../../../../support/virtual/sample-writes.ts";
 import { type Handoff, INTERVAL_MS, startHandoff } from "./handoff-helpers.ts";
 
 const SELF = nodeId(0);

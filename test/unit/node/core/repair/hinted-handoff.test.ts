@@ -3,9 +3,9 @@ import { HANDOFF } from "../../../../../node/core/repair/hinted-handoff.ts";
 import { WRITE_TIMEOUT_MS } from "../../../../../node/core/storage/timeouts.ts";
 import { partitionOf } from "../../../../../node/core/ring/ring.ts";
 import { READ } from "../../../../../node/core/rpc/replica-endpoints.ts";
-import { valuesOf } from "../cluster-harness.ts";
-import { makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
-import { keyNamed } from "../storage/sample-writes.ts";
+import { valuesOf } from "../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
+import { keyNamed } from "../../../../support/virtual/sample-writes.ts";
 import { type Handoff, INTERVAL_MS, startHandoff } from "./handoff-helpers.ts";
 
 const OWNER = nodeId(1);

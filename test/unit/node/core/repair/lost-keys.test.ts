@@ -4,11 +4,15 @@ import { UNREADABLE_RECORD } from "../../../../../node/core/ports/database.ts";
 import type { Request } from "../../../../../node/core/requests/operations.ts";
 import { partitionOf, positionOf } from "../../../../../node/core/ring/ring.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
-import { execute } from "../../../../simulator/world/execute.ts";
-import { emptyFile, toRowKey } from "../../../../simulator/world/simulated-disk.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
-import { noOptions } from "../coordinator/coordinator-harness.ts";
-import { makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
+import { emptyFile, toRowKey } from "../../../../support/virtual/world/simulated-disk.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../support/virtual/cluster-harness.ts";
+import { noOptions } from "../../../../support/virtual/coordinator-harness.ts";
+import { makeMembers, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 const PARTITIONS = 8;
 const GET = { op: "get" };

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { countOrphanedHints } from "../../../../../node/core/repair/hinted-handoff.ts";
-import { makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 describe("countOrphanedHints", () => {
   const hintCounts = new Map([

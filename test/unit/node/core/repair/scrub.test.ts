@@ -10,7 +10,7 @@ import {
 import { Scrub } from "../../../../../node/core/repair/scrub.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
-import { idleRuntime } from "../rpc/rpc-fixtures.ts";
+import { idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
 
 const HOUR_MS = 3_600_000;
 

@@ -10,12 +10,16 @@ import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { MAX_PARTITION_TAGS } from "../../../../../node/core/storage/writer/row-tracker.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../support/virtual/cluster-harness.ts";
 import { join, leave } from "../reconfig/change-fixtures.ts";
 import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
-import { member, makeMembers, makeRing } from "../reconfig/ring-fixtures.ts";
-import { requestOf } from "../rpc/rpc-fixtures.ts";
-import { keyNamed, OWNER_A, seenBytes, writeOf } from "../storage/sample-writes.ts";
+import { member, makeMembers, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
+import { requestOf } from "../../../../support/virtual/rpc-fixtures.ts";
+import { keyNamed, OWNER_A, seenBytes, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
 const keys = Array.from({ length: 12 }, (_, i) => `key-${i}`);
 const INTERVAL_MS = 1_000;

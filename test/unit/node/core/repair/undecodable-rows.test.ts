@@ -1,11 +1,11 @@
 import { expect } from "chai";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { NO_BALLOT } from "../../../../../node/core/version/consensus.ts";
-import { execute } from "../../../../simulator/world/execute.ts";
-import type { TestNode } from "../cluster-harness.ts";
-import { noOptions } from "../coordinator/coordinator-harness.ts";
-import { connect, type KeyClient, NONE } from "../coordinator/key-client.ts";
-import { keyNamed } from "../storage/sample-writes.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
+import type { TestNode } from "../../../../support/virtual/cluster-harness.ts";
+import { noOptions } from "../../../../support/virtual/coordinator-harness.ts";
+import { connect, type KeyClient, NONE } from "../../../../support/virtual/key-client.ts";
+import { keyNamed } from "../../../../support/virtual/sample-writes.ts";
 
 const GARBAGE = Uint8Array.of(255, 255, 255);
 const DECISION = { ballot: NO_BALLOT, proposedMs: 1, retainUntilMs: 1, log: NONE, proposal: undefined };

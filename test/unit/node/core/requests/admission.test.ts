@@ -7,7 +7,7 @@ import { Admission, type Slot } from "../../../../../node/core/requests/admissio
 import type { Op, RequestHead, Result } from "../../../../../node/core/requests/operations.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
-import { UNMONITORED, userNamed } from "../../../../simulator/world/execute.ts";
+import { UNMONITORED, userNamed } from "../../../../support/virtual/world/execute.ts";
 import { FakeClock } from "../../../fake-clock.ts";
 
 describe("admission control", () => {

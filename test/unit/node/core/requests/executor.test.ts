@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { execute } from "../../../../simulator/world/execute.ts";
-import { ClusterService } from "../../http/cluster-service.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
+import { ClusterService } from "../../../../support/api/cluster-service.ts";
 
 describe("executor", () => {
   it("changes nothing for a client that leaves after its write has started", async () => {

@@ -10,7 +10,7 @@ import { type PartitionRoutes, computeRoutes } from "../../../../../node/core/ri
 import { fence, isAdmitted, type Ring } from "../../../../../node/core/ring/ring.ts";
 import { join, leave, replace } from "../reconfig/change-fixtures.ts";
 import { makeBeginStep, mustApplyStep } from "../reconfig/step-fixtures.ts";
-import { member, makeMembers, makeRing, ringStoreId } from "../reconfig/ring-fixtures.ts";
+import { member, makeMembers, makeRing, ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";
 import { mulberry } from "./seeded.ts";
 
 /**

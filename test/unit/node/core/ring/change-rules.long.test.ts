@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { cutoverBlockers } from "../../../../../node/core/reconfig/transitions.ts";
 import { computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import { fence } from "../../../../../node/core/ring/ring.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { type ChangeRules, RULES, runChange } from "./change-model.ts";
 
 const SEEDS = scaled(500);

@@ -3,8 +3,13 @@ import fc from "fast-check";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { claim } from "../../../../../node/core/ring/claim.ts";
 import type { RingMember } from "../../../../../node/core/ring/ring.ts";
-import { scaled } from "../../../../property-defaults.ts";
-import { countLoads, member, makeMembers, countWindowsWithDuplicates } from "../reconfig/ring-fixtures.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
+import {
+  countLoads,
+  member,
+  makeMembers,
+  countWindowsWithDuplicates,
+} from "../../../../support/virtual/ring-fixtures.ts";
 
 const spread = (loads: readonly number[]): number => Math.max(...loads) - Math.min(...loads);
 const share = (partitions: number, memberCount: number): number => Math.ceil(partitions / memberCount);

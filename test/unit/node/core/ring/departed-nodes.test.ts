@@ -4,7 +4,7 @@ import { checkRing, parseRing, encodeRing, RingInvalid } from "../../../../../no
 import { departedOf, fence, isEvicted, type Ring } from "../../../../../node/core/ring/ring.ts";
 import { join, leave, replace } from "../reconfig/change-fixtures.ts";
 import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 const stable = makeRing({ members: makeMembers(4), partitions: 8 });
 const afterLeave = applyChange(stable, leave(member(3))).ended;

@@ -9,10 +9,16 @@ import {
   RingInvalid,
 } from "../../../../../node/core/ring/document.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { join } from "../reconfig/change-fixtures.ts";
 import { applyChange } from "../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing, ringStoreId } from "../reconfig/ring-fixtures.ts";
+import {
+  member,
+  makeMembers,
+  nodeId,
+  makeRing,
+  ringStoreId,
+} from "../../../../support/virtual/ring-fixtures.ts";
 
 const bytesOf = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value));
 const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);

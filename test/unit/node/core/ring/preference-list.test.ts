@@ -2,8 +2,8 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import type { Ring, RingMember } from "../../../../../node/core/ring/ring.ts";
-import { scaled } from "../../../../property-defaults.ts";
-import { member, makeMembers, nodeId, makeRing } from "../reconfig/ring-fixtures.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 /** A naive reference implementation that follows the definition step by step. */
 function listByWalking(ring: Ring, partition: number): { owners: string[]; fallbacks: string[] } {

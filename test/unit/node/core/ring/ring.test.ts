@@ -10,10 +10,10 @@ import {
   membershipStateOf,
   votersOf,
 } from "../../../../../node/core/ring/ring.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { join, leave, mustPlan, ringAfter, changeScenarios } from "../reconfig/change-fixtures.ts";
 import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
-import { member, makeMembers, makeRing, ringStoreId } from "../reconfig/ring-fixtures.ts";
+import { member, makeMembers, makeRing, ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";
 
 const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
 const small = makeRing({ members: makeMembers(2), owners: [0, 1, 0, 1, 0, 1, 0, 1], replicas: 2 });

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { preferenceLists, computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { mustPlan, ringAfter, changeScenarios } from "../reconfig/change-fixtures.ts";
 import { applyChange } from "../reconfig/step-fixtures.ts";
 

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { FrameFifo } from "../../../../../node/core/rpc/frames.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 
 describe("FrameFifo", () => {
   it("behaves like an array with push and shift, at any length", () => {

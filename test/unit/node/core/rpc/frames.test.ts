@@ -10,7 +10,7 @@ import {
   FrameReader,
   linkFrame,
 } from "../../../../../node/core/rpc/frames.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { goldenFiles } from "./golden-files.ts";
 import { RecordingSink } from "./recording-sink.ts";
 

@@ -8,7 +8,7 @@ import { type VectorClock, type Dot, parseActorId } from "../../../../../node/co
  * `<name>.json` describes their meaning. They are never regenerated: a format that must change gets a new
  * version number and new files. Byte strings are written as `utf8:…` or `hex:…`.
  */
-const GOLDEN = new URL("../../../../golden/", import.meta.url);
+const GOLDEN = new URL("../../../../fixtures/golden/", import.meta.url);
 
 export interface Golden<Meaning> {
   readonly name: string;

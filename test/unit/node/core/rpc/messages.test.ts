@@ -16,9 +16,9 @@ import {
   type SenderClocks,
 } from "../../../../../node/core/rpc/messages.ts";
 import { READ, REPLICATE } from "../../../../../node/core/rpc/replica-endpoints.ts";
-import { nodeId } from "../reconfig/ring-fixtures.ts";
+import { nodeId } from "../../../../support/virtual/ring-fixtures.ts";
 import { parseBytes, goldenFiles } from "./golden-files.ts";
-import { requestOf } from "./rpc-fixtures.ts";
+import { requestOf } from "../../../../support/virtual/rpc-fixtures.ts";
 
 const ENDPOINTS = { replicate: REPLICATE, read: READ, "ring.state": RING_STATE } as Record<
   string,

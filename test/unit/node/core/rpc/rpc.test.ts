@@ -11,10 +11,10 @@ import {
   KIND,
 } from "../../../../../node/core/rpc/messages.ts";
 import type { RpcDeps } from "../../../../../node/core/rpc/rpc.ts";
-import { nodeId } from "../reconfig/ring-fixtures.ts";
-import { EventLoop } from "../../../../simulator/world/event-loop.ts";
-import { SeededRandom } from "../../../../simulator/world/seeded-random.ts";
-import { createRpc, idleRuntime } from "./rpc-fixtures.ts";
+import { nodeId } from "../../../../support/virtual/ring-fixtures.ts";
+import { EventLoop } from "../../../../support/virtual/world/event-loop.ts";
+import { SeededRandom } from "../../../../support/seeded-random.ts";
+import { createRpc, idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
 
 const peer = nodeId(1);
 const DATA = endpoint("read", varint, varint, "foreground");

@@ -1,8 +1,12 @@
 import { expect } from "chai";
 import { leafOf } from "../../../../../node/core/storage/merkle/leaves.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../cluster-harness.ts";
-import { nodeId } from "../reconfig/ring-fixtures.ts";
-import { keyNamed, writeOf } from "./sample-writes.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../support/virtual/cluster-harness.ts";
+import { nodeId } from "../../../../support/virtual/ring-fixtures.ts";
+import { keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
 describe("RecordCache's digests", () => {
   let cluster: ClusterHarness;

@@ -2,8 +2,8 @@ import { expect } from "chai";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { toGcCandidate } from "../../../../../node/core/version/gc.ts";
 import { parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { startCluster } from "../cluster-harness.ts";
-import { keyNamed, seenDots } from "./sample-writes.ts";
+import { startCluster } from "../../../../support/virtual/cluster-harness.ts";
+import { keyNamed, seenDots } from "../../../../support/virtual/sample-writes.ts";
 
 describe("RecordCache with a stalled disk", () => {
   it("stops returning a record once its delayed purge has completed", async () => {

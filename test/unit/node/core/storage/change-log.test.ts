@@ -7,9 +7,9 @@ import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts"
 import type { LogOrigin, LogPosition } from "../../../../../node/core/ports/change-log.ts";
 import { DatabaseError } from "../../../../../node/core/ports/database.ts";
 import { positionOf } from "../../../../../node/core/ring/ring.ts";
-import { idleRuntime } from "../rpc/rpc-fixtures.ts";
+import { idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
 import { MemoryDatabase } from "./memory-database.ts";
-import { writeOf } from "./sample-writes.ts";
+import { writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "./store-harness.ts";
 
 describe("the change logs of data.db", () => {

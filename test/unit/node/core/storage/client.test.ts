@@ -17,7 +17,7 @@ import {
 import { parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 import { initialGcEpochs } from "../repair/recovery/store-points.ts";
 import { PipePair } from "./pipe-pair.ts";
-import { keyNamed, OWNER_A, writeOf } from "./sample-writes.ts";
+import { keyNamed, OWNER_A, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
 const batch = {
   writes: 1,

@@ -6,11 +6,11 @@ import { StoreClient } from "../../../../../node/core/storage/client.ts";
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { covers, type Dot, emptyVectorClock } from "../../../../../node/core/version/vector-clock.ts";
-import { emptyFile } from "../../../../simulator/world/simulated-disk.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { emptyFile } from "../../../../support/virtual/world/simulated-disk.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import { PipePair } from "./pipe-pair.ts";
-import { countingRandom, keyNamed, seenBytes, writeOf } from "./sample-writes.ts";
+import { countingRandom, keyNamed, seenBytes, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
 const random = countingRandom(1_000_000);
 const limits = { maxSiblings: 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };

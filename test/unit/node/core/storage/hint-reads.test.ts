@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { MemoryDatabase } from "./memory-database.ts";
-import { keyNamed, OWNER_A, writeOf } from "./sample-writes.ts";
+import { keyNamed, OWNER_A, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "./store-harness.ts";
 
 describe("a get on a fallback node", () => {

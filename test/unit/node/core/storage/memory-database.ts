@@ -1,6 +1,6 @@
 import type { DatabaseError, StoredRow } from "../../../../../node/core/ports/database.ts";
-import { ImmediateDatabase } from "../../../../simulator/world/immediate-database.ts";
-import { toRowKey } from "../../../../simulator/world/simulated-disk.ts";
+import { ImmediateDatabase } from "../../../../support/virtual/world/immediate-database.ts";
+import { toRowKey } from "../../../../support/virtual/world/simulated-disk.ts";
 
 /** A database in memory whose calls can be made to fail. */
 export class MemoryDatabase extends ImmediateDatabase {

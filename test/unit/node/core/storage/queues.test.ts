@@ -7,7 +7,7 @@ import {
 } from "../../../../../node/core/storage/messages.ts";
 import { createBulkRequest, ReadQueue } from "../../../../../node/core/storage/queues.ts";
 import { PipePair } from "./pipe-pair.ts";
-import { keyNamed, OWNER_A } from "./sample-writes.ts";
+import { keyNamed, OWNER_A } from "../../../../support/virtual/sample-writes.ts";
 
 class Harness {
   readonly readers: PipePair[];

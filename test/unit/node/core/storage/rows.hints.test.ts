@@ -5,7 +5,7 @@ import { resolveHint, withOwners } from "../../../../../node/core/storage/rows.t
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { emptyRecord, merge, put } from "../../../../../node/core/version/record.ts";
 import { emptyVectorClock, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { keyNamed, OWNER_A } from "./sample-writes.ts";
+import { keyNamed, OWNER_A } from "../../../../support/virtual/sample-writes.ts";
 
 const { bucket, key, position } = keyNamed("cart");
 const noActor = new Uint8Array(0);

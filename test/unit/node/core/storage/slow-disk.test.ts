@@ -6,7 +6,7 @@ import { ROWS_PER_CHUNK, STEP_MS } from "../../../../../node/core/scheduling.ts"
 import { leafLowerBound, leafOf } from "../../../../../node/core/storage/merkle/leaves.ts";
 import { parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "./memory-database.ts";
-import { keyNamed, OWNER_A, seenDots, writeOf } from "./sample-writes.ts";
+import { keyNamed, OWNER_A, seenDots, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "./store-harness.ts";
 
 const NAMES = Array.from({ length: 2 * ROWS_PER_CHUNK + 5 }, (_, i) => `key-${i}`);

@@ -7,7 +7,7 @@ import { ReplicaReader } from "../../../../../node/core/storage/reader/reader.ts
 import { GroupCommit } from "../../../../../node/core/storage/writer/group-commit.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import { PipePair } from "./pipe-pair.ts";
-import { countingRandom } from "./sample-writes.ts";
+import { countingRandom } from "../../../../support/virtual/sample-writes.ts";
 
 const random = countingRandom(3_000_000);
 const limits = { maxSiblings: 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };

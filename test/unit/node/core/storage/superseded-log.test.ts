@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { DatabaseError } from "../../../../../node/core/ports/database.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { MemoryDatabase } from "./memory-database.ts";
-import { keyNamed, requestHashOf, seenBytes, writeOf } from "./sample-writes.ts";
+import { keyNamed, requestHashOf, seenBytes, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "./store-harness.ts";
 
 describe("the log of replaced writes", () => {

@@ -5,7 +5,7 @@ import { decodeRecord, encodeRecord } from "../../../../../node/core/version/cod
 import { NO_EXPIRY } from "../../../../../node/core/version/lifetime.ts";
 import { emptyRecord, type KeyRecord, merge, type Sibling } from "../../../../../node/core/version/record.ts";
 import { type ActorId, parseActorId, withDot } from "../../../../../node/core/version/vector-clock.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { anyText } from "../codec/any-text.ts";
 import { goldenFiles, type RecordMeaning, toRecord } from "../rpc/golden-files.ts";
 import { CLIENTS, REPLICAS, schedulesWithRetries } from "./arbitrary-schedule.ts";

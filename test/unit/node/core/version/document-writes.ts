@@ -14,7 +14,7 @@ import { type DocumentView, readDocument } from "../../../../../node/core/versio
 import { visibleValues } from "../../../../../node/core/version/kind.ts";
 import { emptyRecord, type KeyRecord, newestTimestamp } from "../../../../../node/core/version/record.ts";
 import { maxCounter, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { simulatedHash } from "../../../../simulator/world/simulated-hash.ts";
+import { simulatedHash } from "../../../../support/virtual/world/simulated-hash.ts";
 
 /** Writes documents without a cluster, so that a test chooses the node and the time of each write. */
 

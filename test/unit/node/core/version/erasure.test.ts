@@ -9,10 +9,10 @@ import { positionOf } from "../../../../../node/core/ring/ring.ts";
 import { isCollectable } from "../../../../../node/core/version/gc.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
 import { parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { execute } from "../../../../simulator/world/execute.ts";
-import { noOptions } from "../coordinator/coordinator-harness.ts";
-import { connect, type KeyClient, NONE } from "../coordinator/key-client.ts";
-import { keyNamed, seenDots, writeOf } from "../storage/sample-writes.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
+import { noOptions } from "../../../../support/virtual/coordinator-harness.ts";
+import { connect, type KeyClient, NONE } from "../../../../support/virtual/key-client.ts";
+import { keyNamed, seenDots, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../storage/store-harness.ts";
 
 const MINUTE_MS = 60_000;

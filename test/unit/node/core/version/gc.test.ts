@@ -19,7 +19,7 @@ import {
   emptyVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import { requestHashOf } from "../storage/sample-writes.ts";
+import { requestHashOf } from "../../../../support/virtual/sample-writes.ts";
 
 const key = { bucket: new Uint8Array([1]), key: new Uint8Array([2]) };
 const actor = (n: number): ActorId => `${n.toString(16).padStart(16, "0")}#1` as ActorId;

@@ -9,7 +9,7 @@ import { toStoredName } from "../../../../../node/core/version/item-name.ts";
 import { kindOf, visibleValues } from "../../../../../node/core/version/kind.ts";
 import { emptyRecord, type KeyRecord, merge, put } from "../../../../../node/core/version/record.ts";
 import { emptyVectorClock, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { keyNamed, writeOf } from "../storage/sample-writes.ts";
+import { keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { EMPTY_DOCUMENT, increment, set, update } from "./document-writes.ts";
 
 describe("the kind of a bucket", () => {

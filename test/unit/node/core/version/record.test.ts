@@ -21,7 +21,7 @@ import {
   join,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { CLIENTS, faultySchedules, REPLICAS, schedulesWithRetries } from "./arbitrary-schedule.ts";
 import { EXPIRY_RULES, runExpiry, EXPIRY_MUTANTS } from "./expiry-model.ts";
 import { Schedule, productionRules, type Step, visibleIds } from "./schedule.ts";

@@ -18,8 +18,8 @@ import {
 } from "../../../../../node/core/version/record.ts";
 import { addAttempts } from "../../../../../node/core/version/superseded.ts";
 import { type Dot, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
-import { scaled } from "../../../../property-defaults.ts";
-import { requestHashOf, writeOf } from "../storage/sample-writes.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
+import { requestHashOf, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
 // See docs/contributing/decisions/0002. Each execution of a client's retry has its own dot.
 

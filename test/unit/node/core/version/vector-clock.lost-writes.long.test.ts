@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
 import type { VectorClock, Dot } from "../../../../../node/core/version/vector-clock.ts";
-import { scaled } from "../../../../property-defaults.ts";
+import { scaled } from "../../../../support/property-defaults.ts";
 import { fixedIdentity, identityPerStart } from "./schedule-replica.ts";
 import { type Rules, Schedule, productionRules, type Step } from "./schedule.ts";
 

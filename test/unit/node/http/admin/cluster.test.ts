@@ -3,7 +3,7 @@ import type { AdminMember } from "../../../../../common/api/admin.ts";
 import type { AdminHistory } from "../../../../../common/api/replicas.ts";
 import { computeRoutes } from "../../../../../node/core/ring/preference-list.ts";
 import { ClusterView, buildSelfReport, computeTrends } from "../../../../../node/http/admin/cluster.ts";
-import { makeMembers, nodeId, makeRing } from "../../core/reconfig/ring-fixtures.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 import { ScriptedAdmin } from "./scripted-admin.ts";
 
 describe("ClusterView", () => {

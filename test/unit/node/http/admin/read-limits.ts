@@ -1,6 +1,6 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { expect } from "chai";
-import { sendRequest, type RawResponse, request } from "../raw-http.ts";
+import { sendRequest, type RawResponse, request } from "../../../../support/api/raw-http.ts";
 
 /**
  * Tests in which unauthenticated clients try to exhaust the read slots. The server awaits `metrics.scrape`

@@ -26,8 +26,8 @@ import { defaultHttpLimits } from "../../../../../node/http/limits.ts";
 import { closeGracefully, createServer, listen } from "../../../../../node/http/listen.ts";
 import { Listener } from "../../../../../node/server/listener.ts";
 import { applyChange } from "../../core/reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../../core/reconfig/ring-fixtures.ts";
-import { errorCode, sendRequest, type RawResponse, request } from "../raw-http.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
+import { errorCode, sendRequest, type RawResponse, request } from "../../../../support/api/raw-http.ts";
 import { adminApp } from "./admin-app.ts";
 
 const PARTITIONS = 16;

@@ -7,7 +7,7 @@ import type { PeerDirectory } from "../../../../../node/core/ports/transport.ts"
 import type { RingManager } from "../../../../../node/core/reconfig/ring-manager.ts";
 import { type AdoptionState, checkAdoption } from "../../../../../node/http/admin/node-admin.ts";
 import { rulesFor, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
-import { errorCode, sendRequest, type RawResponse, request } from "../raw-http.ts";
+import { errorCode, sendRequest, type RawResponse, request } from "../../../../support/api/raw-http.ts";
 import { adminApp } from "./admin-app.ts";
 
 const SECRET = new Uint8Array(32).fill(9);

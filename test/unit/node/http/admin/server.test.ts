@@ -19,10 +19,16 @@ import { adminHttpLimits } from "../../../../../node/http/limits.ts";
 import { AuditLog, MAX_ENTRIES_PER_SOURCE } from "../../../../../node/server/audit-log.ts";
 import { Authenticator } from "../../../../../node/server/authenticator.ts";
 import { PASSWORD, rulesFor, sha256, standaloneAccess } from "../../core/auth/acl-fixtures.ts";
-import { GENEROUS_LIMITS } from "../http-harness.ts";
-import { failed, ClusterService } from "../cluster-service.ts";
-import { errorCode, sendRequest, type RawResponse, RawConnection, request } from "../raw-http.ts";
-import { describeBadAdminInput } from "./admin-input.ts";
+import { GENEROUS_LIMITS } from "../../../../support/api/http-harness.ts";
+import { failed, ClusterService } from "../../../../support/api/cluster-service.ts";
+import {
+  errorCode,
+  sendRequest,
+  type RawResponse,
+  RawConnection,
+  request,
+} from "../../../../support/api/raw-http.ts";
+import { describeBadAdminInput } from "../../../../support/api/admin-input.ts";
 import { describeReadLimits } from "./read-limits.ts";
 import { ID, OTHER, ScriptedAdmin } from "./scripted-admin.ts";
 

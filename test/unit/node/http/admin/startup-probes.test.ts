@@ -3,7 +3,7 @@ import { type AddressInfo, createServer } from "node:net";
 import { expect } from "chai";
 import { serveStartupProbes } from "../../../../../node/http/admin/startup-probes.ts";
 import { adminHttpLimits } from "../../../../../node/http/limits.ts";
-import { RawConnection } from "../raw-http.ts";
+import { RawConnection } from "../../../../support/api/raw-http.ts";
 
 describe("the probe port of a starting node", () => {
   it("is live but not ready, even at its connection limit, and can be bound again at once", async () => {

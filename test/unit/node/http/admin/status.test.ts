@@ -7,7 +7,7 @@ import {
   RoutingTableCache,
   type StatusDeps,
 } from "../../../../../node/http/admin/status.ts";
-import { makeMembers, nodeId, makeRing } from "../../core/reconfig/ring-fixtures.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 
 describe("NodeStatus with a hung disk", () => {
   const never = <T>(): Promise<T> => new Promise(() => undefined);

@@ -1,8 +1,8 @@
 import { hash } from "node:crypto";
 import { expect } from "chai";
-import { until } from "../../../until.ts";
-import { failed } from "../../http/cluster-service.ts";
-import { RedisHarness } from "../redis-harness.ts";
+import { until } from "../../../../support/until.ts";
+import { failed } from "../../../../support/api/cluster-service.ts";
+import { RedisHarness } from "../../../../support/api/redis-harness.ts";
 
 const INCR = "return redis.call('INCR', KEYS[1])";
 const onKey = (source: string, ...args: string[]): string[] => ["EVAL", source, "1", "k", ...args];

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { ScriptCache } from "../../../../../node/redis/scripts/cache.ts";
-import { makeMembers } from "../../core/reconfig/ring-fixtures.ts";
+import { makeMembers } from "../../../../support/virtual/ring-fixtures.ts";
 
 const SOURCE = new TextEncoder().encode("return 1");
 const alone = (): ScriptCache =>

@@ -8,19 +8,19 @@ import {
 import type { ChangesRequest, ChangesResult } from "../../../../../../node/core/coordinator/types.ts";
 import { partitionOf, type Ring } from "../../../../../../node/core/ring/ring.ts";
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
-import { execute } from "../../../../../simulator/world/execute.ts";
-import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import { execute } from "../../../../../support/virtual/world/execute.ts";
+import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
 import {
   type ClusterHarness,
   type ClusterOptions,
   type Message,
   startCluster,
   type TestNode,
-} from "../../cluster-harness.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { keyNamed, seenBytes } from "../../storage/sample-writes.ts";
-import { noOptions } from "../coordinator-harness.ts";
-import { KeyClient } from "../key-client.ts";
+} from "../../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import { keyNamed, seenBytes } from "../../../../../support/virtual/sample-writes.ts";
+import { noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
+import { KeyClient } from "../../../../../support/virtual/key-client.ts";
 
 /**
  * The sequences behind each rule of the change feed, which random faults seldom produce because three logs list most

@@ -1,7 +1,7 @@
 import { expect } from "chai";
-import { execute } from "../../../../../simulator/world/execute.ts";
-import type { Message, TestNode } from "../../cluster-harness.ts";
-import { connect } from "../key-client.ts";
+import { execute } from "../../../../../support/virtual/world/execute.ts";
+import type { Message, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
+import { connect } from "../../../../../support/virtual/key-client.ts";
 
 describe("a consistent get that finds a value expired", () => {
   it("cannot remove it after later ones have returned its renewal", async () => {

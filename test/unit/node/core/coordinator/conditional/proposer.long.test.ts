@@ -10,12 +10,17 @@ import { entityTag } from "../../../../../../node/core/version/context.ts";
 import { DOCUMENT_CONTENT_TYPE } from "../../../../../../node/core/version/document.ts";
 import type { KeyRecord } from "../../../../../../node/core/version/record.ts";
 import { MAX_STAMP_AGE_MS } from "../../../../../../node/core/version/request-log.ts";
-import { execute } from "../../../../../simulator/world/execute.ts";
-import { toRowKey } from "../../../../../simulator/world/simulated-disk.ts";
-import { toScript } from "../../../../../simulator/world/simulated-interpreter.ts";
-import { type ClusterHarness, type Message, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { noOptions } from "../coordinator-harness.ts";
+import { execute } from "../../../../../support/virtual/world/execute.ts";
+import { toRowKey } from "../../../../../support/virtual/world/simulated-disk.ts";
+import { toScript } from "../../../../../support/virtual/world/simulated-interpreter.ts";
+import {
+  type ClusterHarness,
+  type Message,
+  startCluster,
+  type TestNode,
+} from "../../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import { noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
 
 /** Schedules that random faults rarely produce. The simulator checks the protocol as a whole. */
 

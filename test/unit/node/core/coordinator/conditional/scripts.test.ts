@@ -1,7 +1,7 @@
 import { expect } from "chai";
-import { execute } from "../../../../../simulator/world/execute.ts";
-import { toScript } from "../../../../../simulator/world/simulated-interpreter.ts";
-import { connect } from "../key-client.ts";
+import { execute } from "../../../../../support/virtual/world/execute.ts";
+import { toScript } from "../../../../../support/virtual/world/simulated-interpreter.ts";
+import { connect } from "../../../../../support/virtual/key-client.ts";
 
 describe("the scripts of two users on one key", () => {
   for (const [access, scriptsPerRequest] of [

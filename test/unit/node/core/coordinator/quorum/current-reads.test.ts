@@ -1,11 +1,11 @@
 import { expect } from "chai";
 import { decodeUtf8, encodeUtf8 } from "../../../../../../node/core/codec/bytes.ts";
 import type { RequestOptions } from "../../../../../../node/core/coordinator/types.ts";
-import { execute } from "../../../../../simulator/world/execute.ts";
-import { startCluster, type TestNode } from "../../cluster-harness.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { CART, noOptions } from "../coordinator-harness.ts";
-import { connect, type KeyClient } from "../key-client.ts";
+import { execute } from "../../../../../support/virtual/world/execute.ts";
+import { startCluster, type TestNode } from "../../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import { CART, noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
+import { connect, type KeyClient } from "../../../../../support/virtual/key-client.ts";
 
 /**
  * For each two pairs of nodes, puts a value while only the first pair is up, and gets it while only the second is.

@@ -1,6 +1,6 @@
 import { expect } from "chai";
-import { makeMembers } from "../../reconfig/ring-fixtures.ts";
-import { CoordinatorHarness, type SentRequest } from "../coordinator-harness.ts";
+import { makeMembers } from "../../../../../support/virtual/ring-fixtures.ts";
+import { CoordinatorHarness, type SentRequest } from "../../../../../support/virtual/coordinator-harness.ts";
 
 /** The first of three owners, with two fallback nodes. */
 function startOwner({ hasBudget }: { hasBudget: boolean }): CoordinatorHarness {

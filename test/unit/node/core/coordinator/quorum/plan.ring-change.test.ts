@@ -4,8 +4,13 @@ import type { StoreResult } from "../../../../../../node/core/ports/replica-stor
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
 import { join, leave, replace } from "../../reconfig/change-fixtures.ts";
 import { applyChange } from "../../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { CoordinatorHarness, forwardedPut, type SentRequest, replicaRead } from "../coordinator-harness.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import {
+  CoordinatorHarness,
+  forwardedPut,
+  type SentRequest,
+  replicaRead,
+} from "../../../../../support/virtual/coordinator-harness.ts";
 
 const members = makeMembers(5);
 const stable = makeRing({ members });

@@ -4,8 +4,8 @@ import { resolveTimeToLive } from "../../../../../../node/core/coordinator/quoru
 import type { RequestedTimeToLive, TimeToLive } from "../../../../../../node/core/coordinator/types.ts";
 import { MAX_TTL_SECONDS } from "../../../../../../node/core/ring/document.ts";
 import { type Expiry, MAX_TIME_MS } from "../../../../../../node/core/version/lifetime.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { CoordinatorHarness, NOW_MS } from "../coordinator-harness.ts";
+import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import { CoordinatorHarness, NOW_MS } from "../../../../../support/virtual/coordinator-harness.ts";
 
 describe("a quorum above N", () => {
   it("is refused by a small cluster that is not for tests", async () => {

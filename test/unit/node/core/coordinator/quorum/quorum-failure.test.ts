@@ -2,8 +2,8 @@ import { expect } from "chai";
 import { requestError } from "../../../../../../node/core/coordinator/quorum/plan.ts";
 import { readError } from "../../../../../../node/core/ports/replica-store.ts";
 import { REPLICATE } from "../../../../../../node/core/rpc/replica-endpoints.ts";
-import { makeMembers } from "../../reconfig/ring-fixtures.ts";
-import { CART, CoordinatorHarness, noOptions } from "../coordinator-harness.ts";
+import { makeMembers } from "../../../../../support/virtual/ring-fixtures.ts";
+import { CART, CoordinatorHarness, noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
 
 const threeNodes = (): CoordinatorHarness => new CoordinatorHarness({ at: 0, members: makeMembers(3) });
 

@@ -1,7 +1,11 @@
 import { expect } from "chai";
 import type { ReplicaRead } from "../../../../../../node/core/ports/replica-store.ts";
-import { makeMembers } from "../../reconfig/ring-fixtures.ts";
-import { CoordinatorHarness, type SentRequest, replicaRead } from "../coordinator-harness.ts";
+import { makeMembers } from "../../../../../support/virtual/ring-fixtures.ts";
+import {
+  CoordinatorHarness,
+  type SentRequest,
+  replicaRead,
+} from "../../../../../support/virtual/coordinator-harness.ts";
 
 /**
  * Runs a get in which the second owner responds with `read`, and returns each repair's target and hint

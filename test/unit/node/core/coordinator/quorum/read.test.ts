@@ -1,8 +1,13 @@
 import { expect } from "chai";
 import { MemoryBudget } from "../../../../../../node/core/memory-budget.ts";
 import type { ReplicaRead } from "../../../../../../node/core/ports/replica-store.ts";
-import { member, makeMembers } from "../../reconfig/ring-fixtures.ts";
-import { CART, CoordinatorHarness, type SentRequest, replicaRead } from "../coordinator-harness.ts";
+import { member, makeMembers } from "../../../../../support/virtual/ring-fixtures.ts";
+import {
+  CART,
+  CoordinatorHarness,
+  type SentRequest,
+  replicaRead,
+} from "../../../../../support/virtual/coordinator-harness.ts";
 
 function wantOf({ request }: SentRequest): "record" | "digest" {
   if (request.kind !== "read") throw new Error(`unexpected ${request.kind} request`);

@@ -1,8 +1,14 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { positionOf } from "../../../../../../node/core/ring/ring.ts";
-import { makeMembers } from "../../reconfig/ring-fixtures.ts";
-import { CART, CoordinatorHarness, forwardedPut, hash, type SentRequest } from "../coordinator-harness.ts";
+import { makeMembers } from "../../../../../support/virtual/ring-fixtures.ts";
+import {
+  CART,
+  CoordinatorHarness,
+  forwardedPut,
+  hash,
+  type SentRequest,
+} from "../../../../../support/virtual/coordinator-harness.ts";
 
 function hintFor({ request }: SentRequest): readonly NodeId[] {
   if (request.kind !== "replicate") throw new Error(`unexpected ${request.kind} request`);

@@ -1,8 +1,8 @@
 import { expect } from "chai";
-import { execute } from "../../../../../simulator/world/execute.ts";
-import type { TestNode } from "../../cluster-harness.ts";
-import { noOptions } from "../coordinator-harness.ts";
-import { connect, type KeyClient, textsOf, type Write } from "../key-client.ts";
+import { execute } from "../../../../../support/virtual/world/execute.ts";
+import type { TestNode } from "../../../../../support/virtual/cluster-harness.ts";
+import { noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
+import { connect, type KeyClient, textsOf, type Write } from "../../../../../support/virtual/key-client.ts";
 import { kindOf } from "../../../../../../node/core/version/kind.ts";
 import { recordLimits } from "../../../../../../node/core/version/limits.ts";
 

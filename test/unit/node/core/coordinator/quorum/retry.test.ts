@@ -1,7 +1,7 @@
 import { expect } from "chai";
-import type { TestNode } from "../../cluster-harness.ts";
-import { noOptions } from "../coordinator-harness.ts";
-import { connect, type KeyClient, NONE, type Write } from "../key-client.ts";
+import type { TestNode } from "../../../../../support/virtual/cluster-harness.ts";
+import { noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
+import { connect, type KeyClient, NONE, type Write } from "../../../../../support/virtual/key-client.ts";
 
 /**
  * The orders in which two attempts of one request can meet a later write, for every kind of write. Single sequences are

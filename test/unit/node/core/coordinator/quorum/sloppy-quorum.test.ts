@@ -8,7 +8,7 @@ import { preferenceLists, computeRoutes } from "../../../../../../node/core/ring
 import type { PreferenceList } from "../../../../../../node/core/ring/ring.ts";
 import { join, leave, replace } from "../../reconfig/change-fixtures.ts";
 import { applyChange } from "../../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
 
 const list: PreferenceList = {
   partition: 0,

@@ -14,7 +14,7 @@ import { encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { toClientName, toStoredName } from "../../../../../../node/core/version/item-name.ts";
 import { emptyRecord, put } from "../../../../../../node/core/version/record.ts";
 import { emptyVectorClock, parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
-import { makeMembers } from "../../reconfig/ring-fixtures.ts";
+import { makeMembers } from "../../../../../support/virtual/ring-fixtures.ts";
 import { StoreHarness } from "../../storage/store-harness.ts";
 import { remove, set, update } from "../../version/document-writes.ts";
 import {
@@ -25,7 +25,7 @@ import {
   noOptions,
   NOW_MS,
   type SentRequest,
-} from "../coordinator-harness.ts";
+} from "../../../../../support/virtual/coordinator-harness.ts";
 
 const ACTOR = parseActorId("00000000000000aa#1");
 const EVERYWHERE = [0, 1, 2];

@@ -18,11 +18,11 @@ import { applyCoordinated } from "../../../../../../node/core/storage/writer/app
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { merge } from "../../../../../../node/core/version/record.ts";
 import { ActorAllocator } from "../../../../../../node/core/version/vector-clock.ts";
-import { scaled } from "../../../../../property-defaults.ts";
-import { makeMembers } from "../../reconfig/ring-fixtures.ts";
+import { scaled } from "../../../../../support/property-defaults.ts";
+import { makeMembers } from "../../../../../support/virtual/ring-fixtures.ts";
 import { mulberry } from "../../ring/seeded.ts";
 import { MemoryDatabase } from "../../storage/memory-database.ts";
-import { keyNamed, writeOf } from "../../storage/sample-writes.ts";
+import { keyNamed, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import {
   CART,
   CoordinatorHarness,
@@ -30,7 +30,7 @@ import {
   noOptions,
   type SentRequest,
   SESSION,
-} from "../coordinator-harness.ts";
+} from "../../../../../support/virtual/coordinator-harness.ts";
 
 const clock = { monotonicMs: () => 0 };
 const NAMES = ["a", "b", "c", "d", "e", "f", "g", "h"];

@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import { encodeUtf8 } from "../../../../../../node/core/codec/bytes.ts";
-import { execute } from "../../../../../simulator/world/execute.ts";
-import { type ClusterHarness, startCluster } from "../../cluster-harness.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { noOptions } from "../coordinator-harness.ts";
+import { execute } from "../../../../../support/virtual/world/execute.ts";
+import { type ClusterHarness, startCluster } from "../../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import { noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
 
 describe("a scan that meets a corrupt row", () => {
   let cluster: ClusterHarness;

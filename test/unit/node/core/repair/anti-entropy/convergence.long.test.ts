@@ -2,10 +2,10 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { type KeyRecord, merge } from "../../../../../../node/core/version/record.ts";
-import { scaled } from "../../../../../property-defaults.ts";
-import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
-import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
-import { seenBytes } from "../../storage/sample-writes.ts";
+import { scaled } from "../../../../../support/property-defaults.ts";
+import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
+import type { ClusterHarness, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
+import { seenBytes } from "../../../../../support/virtual/sample-writes.ts";
 import { compareNow, roots, startAntiEntropy, startReplicas } from "./exchange-helpers.ts";
 
 /**

@@ -17,8 +17,8 @@ import { encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { NO_EXPIRY } from "../../../../../../node/core/version/lifetime.ts";
 import { type KeyRecord, merge } from "../../../../../../node/core/version/record.ts";
 import { parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
-import { scaled } from "../../../../../property-defaults.ts";
-import { makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { scaled } from "../../../../../support/property-defaults.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
 import { CLIENTS, faultySchedules, REPLICAS } from "../../version/arbitrary-schedule.ts";
 import { Schedule, productionRules } from "../../version/schedule.ts";
 

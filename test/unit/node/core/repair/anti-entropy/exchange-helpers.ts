@@ -1,6 +1,10 @@
 import type { ExchangeReport } from "../../../../../../node/core/repair/anti-entropy/client.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
 
 export const INTERVAL_MS = 60_000;
 export const SCRUB_INTERVAL_MS = 600_000;

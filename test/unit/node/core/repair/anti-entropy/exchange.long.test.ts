@@ -7,10 +7,10 @@ import { REPLICATE } from "../../../../../../node/core/rpc/replica-endpoints.ts"
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
 import { WRITE_TIMEOUT_MS } from "../../../../../../node/core/storage/timeouts.ts";
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
-import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
-import type { TestNode } from "../../cluster-harness.ts";
-import { requestOf } from "../../rpc/rpc-fixtures.ts";
-import { keyNamed, seenBytes } from "../../storage/sample-writes.ts";
+import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
+import type { TestNode } from "../../../../../support/virtual/cluster-harness.ts";
+import { requestOf } from "../../../../../support/virtual/rpc-fixtures.ts";
+import { keyNamed, seenBytes } from "../../../../../support/virtual/sample-writes.ts";
 import { compareNow, roots, startReplicas } from "./exchange-helpers.ts";
 
 const recordsMoved = ({ recordsPulled, recordsPushed }: ExchangeReport): number =>

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { OutgoingTransfers } from "../../../../../../node/core/repair/anti-entropy/server.ts";
-import { nodeId } from "../../reconfig/ring-fixtures.ts";
+import { nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
 
 describe("outgoing transfers", () => {
   it("are limited to two nodes, and a slot is freed after ten seconds without a request", () => {

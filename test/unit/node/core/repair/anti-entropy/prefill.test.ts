@@ -1,9 +1,14 @@
 import { expect } from "chai";
 import { ANTI_ENTROPY } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
-import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
-import { type ClusterHarness, type Message, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { makeMembers, makeRing, member } from "../../reconfig/ring-fixtures.ts";
-import { requestOf } from "../../rpc/rpc-fixtures.ts";
+import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
+import {
+  type ClusterHarness,
+  type Message,
+  startCluster,
+  type TestNode,
+} from "../../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing, member } from "../../../../../support/virtual/ring-fixtures.ts";
+import { requestOf } from "../../../../../support/virtual/rpc-fixtures.ts";
 import { names } from "../rebalance/rebalance-helpers.ts";
 import { compareNow, roots } from "./exchange-helpers.ts";
 

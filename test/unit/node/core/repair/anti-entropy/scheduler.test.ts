@@ -4,9 +4,9 @@ import { ANTI_ENTROPY } from "../../../../../../node/core/repair/anti-entropy/me
 import { ExchangeSchedule } from "../../../../../../node/core/repair/anti-entropy/scheduler.ts";
 import { FIRST_RING_VERSION, partitionOf } from "../../../../../../node/core/ring/ring.ts";
 import { READ } from "../../../../../../node/core/rpc/replica-endpoints.ts";
-import type { TestNode } from "../../cluster-harness.ts";
-import { nodeId } from "../../reconfig/ring-fixtures.ts";
-import { keyNamed } from "../../storage/sample-writes.ts";
+import type { TestNode } from "../../../../../support/virtual/cluster-harness.ts";
+import { nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
+import { keyNamed } from "../../../../../support/virtual/sample-writes.ts";
 import {
   compareNow,
   INTERVAL_MS,

@@ -12,8 +12,8 @@ import {
 } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { ExchangeServer } from "../../../../../../node/core/repair/anti-entropy/server.ts";
 import { computeRoutes } from "../../../../../../node/core/ring/preference-list.ts";
-import { makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { DirectRpc, idleRuntime } from "../../rpc/rpc-fixtures.ts";
+import { makeMembers, nodeId, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import { DirectRpc, idleRuntime } from "../../../../../support/virtual/rpc-fixtures.ts";
 
 /**
  * The server is node 0 of four, and the test completes its disk reads. With N=2 it shares partitions with

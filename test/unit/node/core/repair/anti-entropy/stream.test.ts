@@ -5,9 +5,13 @@ import { REPLICATE } from "../../../../../../node/core/rpc/replica-endpoints.ts"
 import { sleep } from "../../../../../../node/core/scheduling.ts";
 import { toPartialDigest } from "../../../../../../node/core/storage/rows.ts";
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { seenBytes, writeOf } from "../../storage/sample-writes.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import { seenBytes, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { names } from "../rebalance/rebalance-helpers.ts";
 import { roots } from "./exchange-helpers.ts";
 

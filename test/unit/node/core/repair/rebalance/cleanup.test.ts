@@ -2,11 +2,11 @@ import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { writeOwnersOf, computeRoutes } from "../../../../../../node/core/ring/preference-list.ts";
 import { partitionOf, type Ring } from "../../../../../../node/core/ring/ring.ts";
-import type { ClusterHarness, Message, TestNode } from "../../cluster-harness.ts";
+import type { ClusterHarness, Message, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
 import { join, leave } from "../../reconfig/change-fixtures.ts";
 import { applyChange, mustApplyStep } from "../../reconfig/step-fixtures.ts";
-import { member, nodeId } from "../../reconfig/ring-fixtures.ts";
-import { keyNamed, writeOf } from "../../storage/sample-writes.ts";
+import { member, nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
+import { keyNamed, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { fill, names, startRebalancing } from "./rebalance-helpers.ts";
 
 const KEYS = names(120);

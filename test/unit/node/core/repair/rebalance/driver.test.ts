@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { computeMoves } from "../../../../../../node/core/reconfig/transitions.ts";
 import { join, leave, replace } from "../../reconfig/change-fixtures.ts";
 import { applyChange } from "../../reconfig/step-fixtures.ts";
-import { member, nodeId } from "../../reconfig/ring-fixtures.ts";
+import { member, nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
 import { fill, names, setFencing, startRebalancing } from "./rebalance-helpers.ts";
 
 const CUTOVER = { kind: "cutover", changeId: "change-1" } as const;

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { droppableRows } from "../../../../../../node/core/repair/rebalance/cleanup.ts";
-import { nodeId } from "../../reconfig/ring-fixtures.ts";
+import { nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
 
 const row = (n: number) => ({ position: new Uint8Array(16).fill(n), digest: new Uint8Array(16) });
 const page = [row(1), row(2), row(3)];

@@ -1,6 +1,10 @@
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
 import type { Step } from "../../../../../../node/core/reconfig/transitions.ts";
 
 /**

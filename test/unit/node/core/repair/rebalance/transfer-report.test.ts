@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import fc from "fast-check";
 import { parseReport, buildReport } from "../../../../../../node/core/repair/rebalance/driver.ts";
-import { nodeId } from "../../reconfig/ring-fixtures.ts";
+import { nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
 
 const owners = fc.uniqueArray(fc.nat({ max: 20 }).map(nodeId), { minLength: 1, maxLength: 7 });
 const reports = fc

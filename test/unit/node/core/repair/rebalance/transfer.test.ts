@@ -4,12 +4,12 @@ import { computeMoves } from "../../../../../../node/core/reconfig/transitions.t
 import { parseReport, REPORT } from "../../../../../../node/core/repair/rebalance/driver.ts";
 import { nextTransfer, type TransferView } from "../../../../../../node/core/repair/rebalance/transfer.ts";
 import { partitionOf, type Ring } from "../../../../../../node/core/ring/ring.ts";
-import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
-import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
+import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
+import type { ClusterHarness, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
 import { join } from "../../reconfig/change-fixtures.ts";
 import { makeBeginStep, applyChange, mustApplyStep } from "../../reconfig/step-fixtures.ts";
-import { member, nodeId } from "../../reconfig/ring-fixtures.ts";
-import { keyNamed } from "../../storage/sample-writes.ts";
+import { member, nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
+import { keyNamed } from "../../../../../support/virtual/sample-writes.ts";
 import { fill, names, setFencing, startRebalancing } from "./rebalance-helpers.ts";
 
 const KEYS = names(200);

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts";
 import { AckLog, decodeAckLog, encodeAckLog } from "../../../../../../node/core/repair/recovery/ack-log.ts";
-import { nodeId } from "../../reconfig/ring-fixtures.ts";
+import { nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
 import { storePoint } from "./store-points.ts";
 
 const PEER = nodeId(1);

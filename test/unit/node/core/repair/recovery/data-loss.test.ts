@@ -4,7 +4,7 @@ import { type RoutingRing, computeRoutes } from "../../../../../../node/core/rin
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
 import { join } from "../../reconfig/change-fixtures.ts";
 import { applyChange } from "../../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
 
 const SELF = nodeId(0);
 

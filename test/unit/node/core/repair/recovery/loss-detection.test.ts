@@ -4,11 +4,11 @@ import { generateId } from "../../../../../../node/core/ports/runtime.ts";
 import { AckLog } from "../../../../../../node/core/repair/recovery/ack-log.ts";
 import { afterLoss, detectLoss } from "../../../../../../node/core/repair/recovery/data-loss.ts";
 import { DataDbIdentity } from "../../../../../../node/core/storage/writer/identity.ts";
-import { scaled } from "../../../../../property-defaults.ts";
-import { emptyFile, type FileImage } from "../../../../../simulator/world/simulated-disk.ts";
-import { nodeId } from "../../reconfig/ring-fixtures.ts";
+import { scaled } from "../../../../../support/property-defaults.ts";
+import { emptyFile, type FileImage } from "../../../../../support/virtual/world/simulated-disk.ts";
+import { nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
 import { MemoryDatabase } from "../../storage/memory-database.ts";
-import { countingRandom } from "../../storage/sample-writes.ts";
+import { countingRandom } from "../../../../../support/virtual/sample-writes.ts";
 
 /**
  * Models a node with a real store identity, and one peer that records the node's acks and reports them at

@@ -1,10 +1,14 @@
 import { expect } from "chai";
 import { decodeAckLog, encodeAckLog } from "../../../../../../node/core/repair/recovery/ack-log.ts";
 import { preferenceLists } from "../../../../../../node/core/ring/preference-list.ts";
-import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { idleRuntime } from "../../rpc/rpc-fixtures.ts";
+import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import { idleRuntime } from "../../../../../support/virtual/rpc-fixtures.ts";
 
 const ALL = [...Array(8).keys()];
 

@@ -1,7 +1,11 @@
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
-import { type ClusterHarness, startCluster, type TestNode } from "../../cluster-harness.ts";
-import { makeMembers, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { writeOf } from "../../storage/sample-writes.ts";
+import {
+  type ClusterHarness,
+  startCluster,
+  type TestNode,
+} from "../../../../../support/virtual/cluster-harness.ts";
+import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import { writeOf } from "../../../../../support/virtual/sample-writes.ts";
 
 export const RING = makeRing({ members: makeMembers(3), partitions: 8 });
 

@@ -1,13 +1,13 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { CHECK_ACKS } from "../../../../../../node/core/repair/recovery/recovery.ts";
-import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
 import { NO_BALLOT } from "../../../../../../node/core/version/consensus.ts";
-import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
+import type { ClusterHarness, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
 import { join, leave } from "../../reconfig/change-fixtures.ts";
 import { applyChange } from "../../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
-import { writeOf } from "../../storage/sample-writes.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
+import { writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { markSynced, replicate, RING, startRecoveryCluster } from "./recovery-helpers.ts";
 
 /**

@@ -1,12 +1,12 @@
 import { expect } from "chai";
 import { CHECK_ACKS } from "../../../../../../node/core/repair/recovery/recovery.ts";
 import { mergeLosses } from "../../../../../../node/core/ring/ring.ts";
-import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
 import { NO_BALLOT } from "../../../../../../node/core/version/consensus.ts";
-import type { ClusterHarness, TestNode } from "../../cluster-harness.ts";
+import type { ClusterHarness, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
 import { leave } from "../../reconfig/change-fixtures.ts";
 import { applyChange } from "../../reconfig/step-fixtures.ts";
-import { member, makeMembers, nodeId, makeRing } from "../../reconfig/ring-fixtures.ts";
+import { member, makeMembers, nodeId, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
 import { markSynced, replicate, startRecoveryCluster } from "./recovery-helpers.ts";
 
 /** In most tests, node x is restored from a snapshot. All three nodes own every partition. */

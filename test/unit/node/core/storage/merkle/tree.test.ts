@@ -3,7 +3,7 @@ import fc from "fast-check";
 import type { StoredRow } from "../../../../../../node/core/ports/database.ts";
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
 import { TreeWriter } from "../../../../../../node/core/storage/merkle/tree.ts";
-import { scaled } from "../../../../../property-defaults.ts";
+import { scaled } from "../../../../../support/property-defaults.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { readStoredTree, computeTree } from "./tree-model.ts";
 

@@ -10,7 +10,7 @@ import {
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { computeTree } from "../merkle/tree-model.ts";
-import { keyNamed, writeOf } from "../sample-writes.ts";
+import { keyNamed, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 const NAMES = Array.from({ length: 60 }, (_, n) => `key-${n}`);

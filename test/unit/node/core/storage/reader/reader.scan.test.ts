@@ -8,7 +8,7 @@ import { applyCoordinated } from "../../../../../../node/core/storage/writer/app
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { ActorAllocator } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { keyNamed, OWNER_A, writeOf } from "../sample-writes.ts";
+import { keyNamed, OWNER_A, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 
 const utf8 = new TextEncoder();
 const text = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);

@@ -20,7 +20,13 @@ import { ActorAllocator } from "../../../../../../node/core/version/vector-clock
 import { MemoryDatabase } from "../memory-database.ts";
 import { PipePair } from "../pipe-pair.ts";
 import { placingHash, recordAt } from "../placed-records.ts";
-import { countingRandom, keyNamed, OWNER_A, OWNER_B, writeOf } from "../sample-writes.ts";
+import {
+  countingRandom,
+  keyNamed,
+  OWNER_A,
+  OWNER_B,
+  writeOf,
+} from "../../../../../support/virtual/sample-writes.ts";
 
 const random = countingRandom(500);
 

@@ -24,7 +24,14 @@ import {
 } from "../../../../../../node/core/version/record.ts";
 import { ActorAllocator, type Dot, parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { keyNamed, OWNER_A, OWNER_B, requestHashOf, seenBytes, writeOf } from "../sample-writes.ts";
+import {
+  keyNamed,
+  OWNER_A,
+  OWNER_B,
+  requestHashOf,
+  seenBytes,
+  writeOf,
+} from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 const DB = "00000000000000aa";

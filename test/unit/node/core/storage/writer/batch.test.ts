@@ -4,10 +4,10 @@ import { md5Digester } from "../../../../../../node/adapters/runtime.ts";
 import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
-import { scaled } from "../../../../../property-defaults.ts";
+import { scaled } from "../../../../../support/property-defaults.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { readStoredTree, computeTree } from "../merkle/tree-model.ts";
-import { keyNamed, OWNER_A, writeOf } from "../sample-writes.ts";
+import { keyNamed, OWNER_A, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 type Step =

@@ -12,7 +12,13 @@ import {
 } from "../../../../../../node/core/version/gc.ts";
 import { renewRecord } from "../../../../../../node/core/version/record.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { keyNamed, OWNER_A, OWNER_B, seenBytes, writeOf } from "../sample-writes.ts";
+import {
+  keyNamed,
+  OWNER_A,
+  OWNER_B,
+  seenBytes,
+  writeOf,
+} from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 describe("tombstone GC in the writer", () => {

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { keyNamed, OWNER_A, writeOf } from "../sample-writes.ts";
+import { keyNamed, OWNER_A, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 const NAMES = Array.from({ length: 20 }, (_, i) => `key-${i}`);

@@ -5,7 +5,7 @@ import { writerResponseCodec, writesCodec } from "../../../../../../node/core/st
 import { GroupCommit } from "../../../../../../node/core/storage/writer/group-commit.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { PipePair } from "../pipe-pair.ts";
-import { countingRandom, writeOf } from "../sample-writes.ts";
+import { countingRandom, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 
 describe("GroupCommit: writes with a start deadline", () => {
   it("starts no write after its deadline, even if the deadline passed while the transaction was opening", () => {

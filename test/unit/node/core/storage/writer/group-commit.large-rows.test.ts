@@ -9,7 +9,7 @@ import {
 import { GroupCommit } from "../../../../../../node/core/storage/writer/group-commit.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { PipePair } from "../pipe-pair.ts";
-import { countingRandom, writeOf } from "../sample-writes.ts";
+import { countingRandom, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 
 describe("GroupCommit: small puts to keys with large siblings", () => {
   /** Returns the batches of eight small puts to keys with 800 KB each. */

@@ -14,7 +14,13 @@ import { GroupCommit } from "../../../../../../node/core/storage/writer/group-co
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { MemoryDatabase } from "../memory-database.ts";
 import { PipePair } from "../pipe-pair.ts";
-import { countingRandom, keyNamed, OWNER_A, OWNER_B, writeOf } from "../sample-writes.ts";
+import {
+  countingRandom,
+  keyNamed,
+  OWNER_A,
+  OWNER_B,
+  writeOf,
+} from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 const limits = { maxSiblings: 100, maxRecordBytes: 1 << 20 };

@@ -3,7 +3,7 @@ import type { StoredRow } from "../../../../../../node/core/ports/database.ts";
 import { withOwners } from "../../../../../../node/core/storage/rows.ts";
 import { removeDeliveredOwner } from "../../../../../../node/core/storage/writer/hints.ts";
 import { placingHash as hash, recordAt } from "../placed-records.ts";
-import { OWNER_A, OWNER_B } from "../sample-writes.ts";
+import { OWNER_A, OWNER_B } from "../../../../../support/virtual/sample-writes.ts";
 
 const digest = new Uint8Array(16).fill(7);
 const position = new Uint8Array(16);

@@ -2,7 +2,7 @@ import { expect } from "chai";
 import type { StoredRow } from "../../../../../../node/core/ports/database.ts";
 import { HintBudget } from "../../../../../../node/core/storage/writer/hints.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { OWNER_A } from "../sample-writes.ts";
+import { OWNER_A } from "../../../../../support/virtual/sample-writes.ts";
 
 const position = new Uint8Array(16);
 

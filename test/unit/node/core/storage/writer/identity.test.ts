@@ -1,9 +1,9 @@
 import { expect } from "chai";
 import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
 import { DataDbIdentity } from "../../../../../../node/core/storage/writer/identity.ts";
-import { emptyFile } from "../../../../../simulator/world/simulated-disk.ts";
+import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { countingRandom } from "../sample-writes.ts";
+import { countingRandom } from "../../../../../support/virtual/sample-writes.ts";
 
 const random = countingRandom();
 

@@ -9,7 +9,7 @@ import { RecordCache } from "../../../../../../node/core/storage/cache.ts";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { parseActorId, withDot } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { keyNamed, requestHashOf, seenBytes, writeOf } from "../sample-writes.ts";
+import { keyNamed, requestHashOf, seenBytes, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 describe("a replica that gets a put with the digest of its ancestor", () => {

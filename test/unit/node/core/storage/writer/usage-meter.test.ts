@@ -19,7 +19,7 @@ import {
 import { emptyVectorClock, parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 import { EMPTY_DOCUMENT, remove, set, update } from "../../version/document-writes.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { keyNamed, OWNER_A, seenBytes, writeOf } from "../sample-writes.ts";
+import { keyNamed, OWNER_A, seenBytes, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 const PARTITIONS = [0, 1, 2, 3, 4, 5, 6, 7];

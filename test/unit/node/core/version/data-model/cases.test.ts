@@ -1,8 +1,8 @@
 import { expect } from "chai";
 import { encodeUtf8 } from "../../../../../../node/core/codec/bytes.ts";
-import { execute } from "../../../../../simulator/world/execute.ts";
-import type { ClusterOptions, Message, TestNode } from "../../cluster-harness.ts";
-import { type Change, connect, KeyClient, NONE } from "../../coordinator/key-client.ts";
+import { execute } from "../../../../../support/virtual/world/execute.ts";
+import type { ClusterOptions, Message, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
+import { type Change, connect, KeyClient, NONE } from "../../../../../support/virtual/key-client.ts";
 import { increment, remove, set, take } from "../document-writes.ts";
 
 const [VALUES, LAST_WRITE_WINS, DOCUMENTS] = ["values", "values.lww", "values.doc"];

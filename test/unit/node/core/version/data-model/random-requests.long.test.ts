@@ -1,4 +1,4 @@
-import { PROPERTY_SEED, scaled } from "../../../../../property-defaults.ts";
+import { PROPERTY_SEED, scaled } from "../../../../../support/property-defaults.ts";
 import { describeFaultyCluster, describeRaces, describeReorderedRetries } from "./faulty-cluster.ts";
 
 const seedsFrom = (first: number, count: number): number[] =>

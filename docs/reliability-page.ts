@@ -1,0 +1,103 @@
+/** Generates the results in docs/concepts/reliability.md from the result files in the repository. */
+import { readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { format, resolveConfig } from "prettier";
+import { formatInteger, markdownTable, replaceGeneratedSection } from "../bench/report.ts";
+import { type ExplorationSummary, listFailures, readSummary } from "../test/simulator/exploration-summary.ts";
+import { type Detection, readDetections } from "../test/simulator/mutants/detection.ts";
+import { type FaultSummary, readFaultSummaries } from "../test/faults/harness/results.ts";
+
+const PAGE = path.join(import.meta.dirname, "concepts/reliability.md");
+const EXPLORATION = path.join(import.meta.dirname, "../test/simulator/exploration.json");
+
+interface Row {
+  readonly cells: readonly string[];
+  /** If the run failed, the words that introduce its explanation. They identify the run. */
+  readonly why: string | false;
+}
+
+/**
+ * Each failed run gets a line below the table, which a maintainer completes with the cause. That line is kept while
+ * the table shows the same run, and is removed with it, so an explanation cannot outlive its result.
+ */
+export async function writeReliabilityPage(): Promise<void> {
+  const page = readFileSync(PAGE, "utf8");
+  const { faultTests, mixedRun } = readFaultSummaries();
+  const rows = [
+    faultsRow("Fault tests", faultTests),
+    faultsRow("Mixed run", mixedRun),
+    simulatorRow(readSummary(EXPLORATION)),
+    mutantsRow(readDetections()),
+  ];
+  const table = markdownTable(
+    ["Test", "Tested version", "Size", "Result"],
+    rows.map(({ cells }) => cells),
+    4,
+  );
+  const explanations = rows.flatMap(({ why }) => {
+    if (why === false) return [];
+    const existing = page.split("\n").find((line) => line.startsWith(`**${why}.**`));
+    return existing ?? `**${why}.** The cause is not known yet.`;
+  });
+  const text = replaceGeneratedSection(page, "results", [table, ...explanations].join("\n\n"));
+  writeFileSync(PAGE, await format(text, { ...(await resolveConfig(PAGE)), filepath: PAGE }));
+}
+
+function faultsRow(title: string, summary: FaultSummary): Row {
+  const { commits, date, runs, failedRuns, coverage, lost, resurrected, corrupt, wrong } = summary;
+  const size = [count(runs, "run"), count(summary.minutes, "minute"), count(summary.operations, "operation")];
+  if (coverage !== undefined)
+    size.push(
+      count(coverage.faults, "fault"),
+      count(coverage.ringChanges, "ring change"),
+      count(coverage.backups, "backup"),
+    );
+  const outcome = failedRuns === 0 ? "passed" : `${failedRuns} of ${count(runs, "run")} failed`;
+  return {
+    cells: [
+      title,
+      `${codeList(commits)}, ${date}, Node.js ${summary.nodeVersions.join(", ")}`,
+      size.join(", "),
+      `${outcome}: ${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${wrong} wrong`,
+    ],
+    why: failedRuns > 0 && `${title}: why ${outcome} on ${codeList(commits)}`,
+  };
+}
+
+function simulatorRow(exploration: ExplorationSummary): Row {
+  const { commit, at, seeds, operations, violated, firstSeed } = exploration;
+  const failures = listFailures(exploration);
+  const subject =
+    violated.length === 0
+      ? `the run from seed ${firstSeed}`
+      : new Intl.ListFormat("en").format(violated.map((seed) => `seed ${seed}`));
+  return {
+    cells: [
+      "Simulator",
+      `\`${commit}\`, ${at.slice(0, 10)}`,
+      `${count(seeds, "seed")}, ${count(operations, "operation")}`,
+      failures.join("; ") || "passed",
+    ],
+    why: failures.length > 0 && `Why ${subject} failed`,
+  };
+}
+
+function mutantsRow(detections: readonly Detection[]): Row {
+  const missed = detections.filter(({ caughtBy }) => caughtBy === "").map(({ name }) => name);
+  const bySeed = detections.filter(({ seed }) => seed !== null).length;
+  const byScript = detections.length - bySeed - missed.length;
+  return {
+    cells: [
+      "Mutants",
+      codeList(detections.map(({ commit }) => commit)),
+      count(detections.length, "mutant"),
+      `${missed.length === 0 ? "all" : `all but ${missed.length}`} detected: ${bySeed} by a random seed, and ${byScript} by a saved or scripted schedule`,
+    ],
+    why: missed.length > 0 && `Why the tests missed ${codeList(missed)}`,
+  };
+}
+
+const count = (n: number, noun: string): string => `${formatInteger(n)} ${noun}${n === 1 ? "" : "s"}`;
+
+const codeList = (names: readonly string[]): string =>
+  [...new Set(names)].map((name) => `\`${name}\``).join(", ");

@@ -1,0 +1,20 @@
+import type { NodeId } from "../../../../node/core/node-id.ts";
+import type { EventOwner } from "./event-loop.ts";
+
+/**
+ * One run of a node's process, from start to crash. It owns everything that the process started, so its
+ * timers, messages and promises never fire after it dies. The next incarnation is a new object on the same
+ * disk.
+ */
+export class Incarnation implements EventOwner {
+  readonly nodeId: NodeId;
+  /** Numbers the incarnations of a node from 1. */
+  readonly number: number;
+  alive = true;
+  pausedUntilMs = 0;
+
+  constructor(nodeId: NodeId, number: number) {
+    this.nodeId = nodeId;
+    this.number = number;
+  }
+}
