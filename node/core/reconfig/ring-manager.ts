@@ -17,7 +17,7 @@ import {
   type RingVersion,
   membershipStateOf,
 } from "../ring/ring.ts";
-import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
+import { isRingOutdated, REPLICATE } from "../rpc/replica-endpoints.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { type BootstrapResult, bootstrapRing } from "./bootstrap.ts";
 import {
@@ -117,7 +117,7 @@ export class RingManager implements PlanningRing {
     // Replicas reject hints and repairs from this node until it has their ring, so fetch that ring. A
     // coordinator does this itself before it retries.
     rpc.onResponse(REPLICATE, (response, from) => {
-      if (isStale(response)) void this.catchUp(from, response.replicaRing);
+      if (isRingOutdated(response)) void this.catchUp(from, response.replicaRing);
     });
   }
 

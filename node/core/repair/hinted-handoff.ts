@@ -17,7 +17,7 @@ import {
   type RingView,
 } from "../ring/preference-list.ts";
 import { isEvicted, isForgotten, partitionOf, type Ring } from "../ring/ring.ts";
-import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
+import { isRingOutdated, REPLICATE } from "../rpc/replica-endpoints.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { backoffMs, every, sleep, type Throttle } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
@@ -445,7 +445,7 @@ export class HintDelivery {
       await sleep(HANDOFF.sendRetryMs, this.#deps.timers);
       return this.#send(recipient, position, record, attempt + 1);
     }
-    return response === undefined || isStale(response) ? "failed" : toSendStatus(response);
+    return response === undefined || isRingOutdated(response) ? "failed" : toSendStatus(response);
   }
 
   /** Deletes a hint marker whose record is lost. If other owners have the record, anti-entropy repairs it. */

@@ -21,7 +21,7 @@ interface ExecutorDeps {
   readonly coordinator: Pick<Coordinator, Op>;
   readonly throttle: Pick<Throttle, "recordRequest">;
   /** Whether this node's data may contain deleted keys (repair/recovery/stale-data.ts). */
-  readonly isStale: () => boolean;
+  readonly isStaleOrOutvoted: () => boolean;
   /** See `Quotas.check`. */
   readonly checkQuota: (name: BucketKey) => RequestError | undefined;
   readonly ownerQuorums: () => { readonly pw: number };
@@ -64,10 +64,10 @@ export class Executor {
 
   /** These checks follow the wait for a slot, during which their answers can change. */
   #coordinate(request: Request, caller: Caller, { timeoutMs, trace }: Slot): RequestError | Promise<Result> {
-    const { coordinator, throttle, isStale, checkQuota, ownerQuorums } = this.#deps;
+    const { coordinator, throttle, isStaleOrOutvoted, checkQuota, ownerQuorums } = this.#deps;
     const operation = operationOf(request);
     if (operation.class === "read" || operation.class === "write") throttle.recordRequest();
-    if (isStale()) return STALE_DATA;
+    if (isStaleOrOutvoted()) return STALE_DATA;
     const overQuota = operation.addsData?.(request) === true ? checkQuota(request as BucketKey) : undefined;
     if (overQuota !== undefined) return overQuota;
     const options = { ...request.options, timeoutMs };

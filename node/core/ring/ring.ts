@@ -350,7 +350,7 @@ export function endOfShard(shard: number, shards: number): Uint8Array {
  * Epoch fencing: decides what a replica with the active ring `ring` does with a read or write that the
  * coordinator planned with ring version `requestVersion`.
  *
- * - "stale": the generation is older, or the epoch is below `minAcceptedEpoch`. The replica rejects the
+ * - "outdated": the generation is older, or the epoch is below `minAcceptedEpoch`. The replica rejects the
  *   request and returns its own version. The coordinator fetches the later ring and replans within the same
  *   request.
  * - "fetch": the request's ring is later. The replica persists that ring before responding, because it may no
@@ -365,10 +365,10 @@ export function endOfShard(shard: number, shards: number): Uint8Array {
  * End, cancel and admit do not raise it, because requests planned before them go to the same owners or to a
  * superset.
  */
-export function fence(ring: Ring, requestVersion: RingVersion): "serve" | "stale" | "fetch" {
+export function fence(ring: Ring, requestVersion: RingVersion): "serve" | "outdated" | "fetch" {
   if (compareRings(requestVersion, ring) > 0) return "fetch";
   if (requestVersion.generation < ring.generation || requestVersion.epoch < ring.minAcceptedEpoch)
-    return "stale";
+    return "outdated";
   return "serve";
 }
 

@@ -11,7 +11,7 @@ import {
   type Ring,
   survivorsOf,
 } from "../../ring/ring.ts";
-import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
+import { isRingOutdated, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import { decodeRecordKey, sameKey } from "../../storage/rows.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
 import { EncodedRecord } from "../../version/context.ts";
@@ -471,7 +471,7 @@ export class PageReader {
       );
     const options = { timeoutMs, priority: "bulk", isOptional: true } as const;
     const { response } = await deps.rpc.call(node, REPLICATE, { ringVersion: plan.ring, body }, options);
-    return response !== undefined && !isStale(response) && response.kind === "ok";
+    return response !== undefined && !isRingOutdated(response) && response.kind === "ok";
   }
 
   /** If the ring has changed, these are not the plan's routes, but the caller then discards the page. */

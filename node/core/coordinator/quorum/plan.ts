@@ -211,7 +211,7 @@ const MAX_REPLANS = 2;
 export function isFencedLocally({ ring }: Pick<RequestPlan, "ring">, deps: CoordinatorDeps): boolean {
   const current = deps.ring.current();
   if (current === undefined) return false;
-  return !deps.ring.isMember() || (current !== ring && fence(current, ring) === "stale");
+  return !deps.ring.isMember() || (current !== ring && fence(current, ring) === "outdated");
 }
 
 /**

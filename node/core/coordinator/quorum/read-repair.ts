@@ -1,6 +1,6 @@
 import { compareBytes } from "../../codec/bytes.ts";
 import type { NodeId } from "../../node-id.ts";
-import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
+import { isRingOutdated, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { CoordinatorDeps, RequestPlan } from "./plan.ts";
 import type { ReadRoundResult } from "./read-round.ts";
 
@@ -54,7 +54,7 @@ export class ReadRepair {
     if (node === this.#deps.self) return (await this.#deps.store.store(body)).kind === "ok";
     const options = { timeoutMs: REPAIR_TIMEOUT_MS * this.#deps.timeoutScale, priority: "bulk" } as const;
     const { response } = await this.#deps.rpc.call(node, REPLICATE, { ringVersion: ring, body }, options);
-    return response !== undefined && !isStale(response) && response.kind === "ok";
+    return response !== undefined && !isRingOutdated(response) && response.kind === "ok";
   }
 }
 

@@ -11,7 +11,7 @@ import {
   partitionsIn,
 } from "../../ports/scan.ts";
 import type { Endpoint } from "../../rpc/endpoint.ts";
-import { type FencedRequest, isStale, type StaleRing } from "../../rpc/replica-endpoints.ts";
+import { type FencedRequest, isRingOutdated, type OutdatedRing } from "../../rpc/replica-endpoints.ts";
 import { EncodedRecord } from "../../version/context.ts";
 import { kindOf, visibleLifetimes } from "../../version/kind.ts";
 import {
@@ -263,7 +263,7 @@ function pageQuorumError({ quorum: { r }, ring }: RequestPlan, deps: Coordinator
 
 /** One owner's part of `PageSource.list`. */
 interface OwnerQuery<Query> {
-  readonly endpoint: Endpoint<FencedRequest<Query>, PageRead | StaleRing>;
+  readonly endpoint: Endpoint<FencedRequest<Query>, PageRead | OutdatedRing>;
   readonly query: Query;
   readonly readLocally: () => Promise<PageRead>;
   readonly timeoutMs: number;
@@ -285,7 +285,7 @@ export async function queryOwner<Query extends PageQuery | RangeQuery>(
       { timeoutMs, unanswered: plan.trace?.unanswered },
     );
     if (response === undefined) return readError(status);
-    if (!isStale(response)) return response;
+    if (!isRingOutdated(response)) return response;
     // The failure is reported once this node has the owner's ring, so that the next attempt uses it.
     await deps.ring.catchUp(node, response.replicaRing);
     return readError(response.kind);

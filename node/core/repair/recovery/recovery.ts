@@ -6,7 +6,7 @@ import type { NodeId } from "../../node-id.ts";
 import type { LostRows } from "../../ports/database.ts";
 import type { AckLogStore, Runtime } from "../../ports/runtime.ts";
 import { endpoint, json } from "../../rpc/endpoint.ts";
-import { isStale, REPLICATE } from "../../rpc/replica-endpoints.ts";
+import { isRingOutdated, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import type { Ballot } from "../../version/consensus.ts";
 import { AckLog, decodeAckLog, encodeAckLog, storePointSchema, storePointsSchema } from "./ack-log.ts";
@@ -94,7 +94,7 @@ export class Recovery {
     });
     deps.rpc.handle(CHECK_ACKS, (request, from) => this.#handleCheckAcks(request, from));
     deps.rpc.onResponse(REPLICATE, (stored, from) => {
-      if (!isStale(stored) && stored.kind === "ok" && stored.at !== undefined)
+      if (!isRingOutdated(stored) && stored.kind === "ok" && stored.at !== undefined)
         this.acknowledged(from, stored.at);
     });
   }

@@ -88,7 +88,7 @@ class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
 const SERVED = [{ kind: "ok" }, { kind: "not_found" }];
 
 function stale({ generation, epoch }: RingVersion): unknown[] {
-  const response = { kind: "stale", replicaRing: { generation, epoch } };
+  const response = { kind: "outdated", replicaRing: { generation, epoch } };
   return [response, response];
 }
 

@@ -86,7 +86,7 @@ export class ClusterService implements Pick<Coordinator, Op> {
       admission,
       coordinator: this,
       throttle: { recordRequest: () => {} },
-      isStale: () => false,
+      isStaleOrOutvoted: () => false,
       checkQuota: () => undefined,
       ownerQuorums: () => ({ pw: Math.min(2, this.#ring.members.length) }),
     });

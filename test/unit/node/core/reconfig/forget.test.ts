@@ -25,7 +25,7 @@ describe("the step that forgets nodes", () => {
       preferenceLists(stable).map(({ owners }) => owners),
     );
     expect(voters(ring)).to.deep.equal([0, 1, 2].map(nodeId));
-    expect([isEvicted(ring, nodeId(4)), fence(ring, stable)]).to.deep.equal([true, "stale"]);
+    expect([isEvicted(ring, nodeId(4)), fence(ring, stable)]).to.deep.equal([true, "outdated"]);
   });
 
   it("releases a departed node, even during a change", () => {

@@ -4,7 +4,7 @@ import {
   type FencedRequest,
   REPLICATE,
   type ReplicateRequest,
-  type StaleRing,
+  type OutdatedRing,
 } from "../../../../../node/core/rpc/replica-endpoints.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
@@ -13,7 +13,7 @@ import { keyNamed } from "../storage/sample-writes.ts";
 
 export const INTERVAL_MS = defaultSettings.handoffIntervalMs;
 
-export type SentHint = InterceptedCall<FencedRequest<ReplicateRequest>, StoreResult | StaleRing>;
+export type SentHint = InterceptedCall<FencedRequest<ReplicateRequest>, StoreResult | OutdatedRing>;
 export type Handoff = Awaited<ReturnType<typeof startHandoff>>;
 
 /** Starts node 0 of ten, which holds the hints. The test responds on behalf of the recipients. */
@@ -57,7 +57,7 @@ export async function startHandoff(ring: Ring, handoffBatchRows = 128) {
       return intercepted.splice(0);
     },
 
-    async respond(hint: SentHint, response: StoreResult | StaleRing = { kind: "ok" }): Promise<void> {
+    async respond(hint: SentHint, response: StoreResult | OutdatedRing = { kind: "ok" }): Promise<void> {
       hint.respond(response);
       await cluster.settle();
     },

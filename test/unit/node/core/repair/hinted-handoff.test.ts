@@ -35,7 +35,7 @@ describe("HintedHandoff", () => {
     await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const [hint] = await handoff.sent();
     expect(hint!.request.ringVersion).to.deep.equal({ generation: 0, epoch: 2 });
-    await handoff.respond(hint!, { kind: "stale", replicaRing: cutover! });
+    await handoff.respond(hint!, { kind: "outdated", replicaRing: cutover! });
     expect(handoff.pending()).to.deep.equal({ [OWNER]: 1 });
     await handoff.cluster.install(cutover!, [handoff.node]);
     await handoff.cluster.node(OWNER).restart();

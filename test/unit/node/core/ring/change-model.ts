@@ -171,7 +171,7 @@ class ChangeRun {
     const [{ to, operation }] = this.#messages.splice(index, 1) as [{ to: NodeId; operation: Operation }];
     const replica = this.#replicas.get(to)!;
     const decision = this.#rules.fence(this.#ringOf(replica.epoch), operation.ring);
-    if (decision === "stale" || (decision === "fetch" && replica.isPartitioned)) return;
+    if (decision === "outdated" || (decision === "fetch" && replica.isPartitioned)) return;
     if (decision === "fetch") replica.epoch = operation.ring.epoch;
     const ring = this.#ringOf(replica.epoch);
     const isMember = ring.members.some(({ id }) => id === to);

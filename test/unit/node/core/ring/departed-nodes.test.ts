@@ -33,7 +33,7 @@ describe("departed nodes", () => {
 
   it("are released one at a time and only in a stable ring, which then fences all earlier requests", () => {
     expect(released).to.include({ epoch: afterLeave.epoch + 1, minAcceptedEpoch: afterLeave.epoch + 1 });
-    expect([fence(afterLeave, stable), fence(released, afterLeave)]).to.deep.equal(["stale", "stale"]);
+    expect([fence(afterLeave, stable), fence(released, afterLeave)]).to.deep.equal(["outdated", "outdated"]);
     const codeOf = (ring: Ring, n: number): string => {
       const result = applyStep(ring, { kind: "release", node: nodeId(n) });
       return result.kind === "failed" ? result.code : "ok";

@@ -176,10 +176,10 @@ describe("fence", () => {
   const { transfer, cutover, ended, canceled } = applyChange(stable, join(member(4)));
 
   it("rejects requests from before a begin or a cutover", () => {
-    expect(fence(transfer, stable)).to.equal("stale");
-    expect(fence(cutover, transfer)).to.equal("stale");
-    expect(fence(cutover, stable)).to.equal("stale");
-    expect(fence(ended, transfer)).to.equal("stale");
+    expect(fence(transfer, stable)).to.equal("outdated");
+    expect(fence(cutover, transfer)).to.equal("outdated");
+    expect(fence(cutover, stable)).to.equal("outdated");
+    expect(fence(ended, transfer)).to.equal("outdated");
   });
 
   it("accepts requests from before an admit, an end or a cancel", () => {
@@ -188,7 +188,7 @@ describe("fence", () => {
     expect(fence(admitted, stable)).to.equal("serve");
     expect(fence(ended, cutover)).to.equal("serve");
     expect(fence(canceled, transfer)).to.equal("serve");
-    expect(fence(canceled, stable)).to.equal("stale");
+    expect(fence(canceled, stable)).to.equal("outdated");
   });
 
   it("makes a replica that is behind fetch the ring first, comparing generations before epochs", () => {

@@ -85,7 +85,7 @@ describe("peer requests", () => {
 });
 
 describe("replica responses", () => {
-  const stale = { kind: "stale", replicaRing: { generation: 1, epoch: 300 } } as const;
+  const outdated = { kind: "outdated", replicaRing: { generation: 1, epoch: 300 } } as const;
   const roundTrip = <T>(codec: BodyCodec<T>, response: T): T =>
     decodeBody(codec, decodeEnvelope(encodeResponse(codec, 1, response)).reader);
 
@@ -95,7 +95,7 @@ describe("replica responses", () => {
       { kind: "ok" },
       { kind: "ok", at },
       { kind: "failed", code: "read_only", message: "disk full" },
-      stale,
+      outdated,
     ] as const)
       expect(roundTrip(REPLICATE.response, stored)).to.deep.equal(stored);
   });
@@ -110,7 +110,7 @@ describe("replica responses", () => {
       { kind: "not_found", recovering: true },
       { kind: "corrupt" },
       readError("no such thread"),
-      stale,
+      outdated,
     ] as const) {
       expect(roundTrip(READ.response, read)).to.deep.equal(read);
     }

@@ -108,7 +108,7 @@ describe("a put during a ring change", () => {
     const put = harness.put("v");
     const early = await harness.sent();
     expect(targetsOf(early)).to.have.members([LEAVES, STAYS]);
-    await harness.rejectStale(sentTo(early, STAYS), transfer);
+    await harness.rejectOutdated(sentTo(early, STAYS), transfer);
     const late = await harness.sent();
     expect(targetsOf(late)).to.have.members([STAYS, LEAVES, JOINS]);
     expect(late.map(epochOf)).to.deep.equal([transfer.epoch, transfer.epoch, transfer.epoch]);
@@ -128,7 +128,7 @@ describe("a put during a ring change", () => {
     const put = harness.put("v");
     const early = await harness.sent();
     harness.rpc.disconnected(LEAVES);
-    await harness.rejectStale(sentTo(early, STAYS), transfer);
+    await harness.rejectOutdated(sentTo(early, STAYS), transfer);
     for (const request of await harness.sent()) await harness.ack(request);
     expect((await put).kind).to.equal("written");
     await harness.advance(5_000);
@@ -158,7 +158,7 @@ describe("a put during a ring change", () => {
     const harness = startAt(stable);
     const put = harness.put("v");
     const sent = await harness.sent();
-    await harness.rejectStale(sentTo(sent, STAYS), transfer);
+    await harness.rejectOutdated(sentTo(sent, STAYS), transfer);
     const [fallback] = await harness.sent();
     expect([fallback!.to, ...bodyOf(fallback!).hintFor]).to.deep.equal([FALLBACK, STAYS]);
     await harness.ack(fallback!);
@@ -170,7 +170,7 @@ describe("a put during a ring change", () => {
     harness.catchUp = () => new Promise(() => undefined);
     const put = harness.put("v");
     const sent = await harness.sent();
-    await harness.rejectStale(sentTo(sent, STAYS), transfer);
+    await harness.rejectOutdated(sentTo(sent, STAYS), transfer);
     await harness.ack(sentTo(sent, LEAVES));
     expect((await put).kind).to.equal("written");
   });
@@ -201,7 +201,7 @@ describe("a put during a ring change", () => {
     const harness = startAt(stable, 1);
     harness.fetchable.push(completed);
     const put = harness.put("v");
-    await harness.rejectStale(sentTo(await harness.sent(), STAYS), completed);
+    await harness.rejectOutdated(sentTo(await harness.sent(), STAYS), completed);
     const late = await harness.sent();
     expect(
       harness.storedRecords.map(({ hintFor }) => hintFor),
@@ -241,7 +241,7 @@ describe("a put during a ring change", () => {
     for (const ring of [transfer, cutover, nextChange.transfer]) {
       harness.fetchable.push(ring);
       const sent = await harness.sent();
-      await harness.rejectStale(sentTo(sent, STAYS), ring);
+      await harness.rejectOutdated(sentTo(sent, STAYS), ring);
     }
     const last = await harness.sent();
     expect(harness.events.filter(({ kind }) => kind === "stale_ring_retried")).to.have.length(2);
@@ -311,7 +311,7 @@ describe("a get during a ring change", () => {
     harness.localRead = async ({ want }) => replicaRead({ text: "v" }, want);
     const get = harness.get();
     const [early] = await harness.sent();
-    await harness.rejectStale(early!, cutover);
+    await harness.rejectOutdated(early!, cutover);
     const late = await harness.sent();
     expect(late.map(epochOf)).to.deep.equal([cutover.epoch]);
     expect(targetsOf(late)).to.deep.equal([JOINS]);
@@ -338,7 +338,7 @@ describe("a get during a ring change", () => {
     const [digest] = await harness.sent();
     await harness.respondToRead(digest!, replicaRead({ text: "v" }, "digest"));
     const [record] = await harness.sent();
-    await harness.rejectStale(record!, cutover);
+    await harness.rejectOutdated(record!, cutover);
     const [retry] = await harness.sent();
     expect([retry!.to, epochOf(retry!)]).to.deep.equal([JOINS, cutover.epoch]);
     await harness.respondToRead(retry!, replicaRead({ text: "v" }, "digest"));
@@ -350,7 +350,7 @@ describe("a get during a ring change", () => {
     const harness = startAt(transfer);
     harness.localRead = async ({ want }) => replicaRead({ text: "v" }, want);
     const get = harness.get();
-    await harness.rejectStale((await harness.sent())[0]!, cutover);
+    await harness.rejectOutdated((await harness.sent())[0]!, cutover);
     const [next] = await harness.sent();
     expect(next!.to).to.equal(STAYS);
     await harness.respondToRead(next!, replicaRead({ text: "v" }, "digest"));
