@@ -1,7 +1,7 @@
 import type { NodeId } from "../../node/core/node-id.ts";
 import type { CoreEvent } from "../../node/core/ports/events.ts";
 import { KIND } from "../../node/core/rpc/messages.ts";
-import { isMarker } from "../../node/core/storage/rows.ts";
+import { isHintMarker } from "../../node/core/storage/rows.ts";
 import { isLive } from "../../node/core/version/cells.ts";
 import { vectorClockForRead } from "../../node/core/version/context.ts";
 import { recordLimits } from "../../node/core/version/limits.ts";
@@ -105,8 +105,8 @@ const MARK_HANDLERS: MarkHandlers = {
 export function markHintMarkers({ disk }: SimulatedHost, changes: Changes, marks: CoverageMarks): void {
   for (const [rowKey, row] of changes) {
     const before = disk.hints.rows.get(rowKey);
-    if (row !== undefined && isMarker(row)) marks.hit("hint marker stored");
-    if (row === undefined && before !== undefined && isMarker(before)) marks.hit("hint marker deleted");
+    if (row !== undefined && isHintMarker(row)) marks.hit("hint marker stored");
+    if (row === undefined && before !== undefined && isHintMarker(before)) marks.hit("hint marker deleted");
   }
 }
 

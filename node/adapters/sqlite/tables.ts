@@ -85,7 +85,7 @@ export function toDigests([position, digest]: readonly unknown[]): RowDigest[] {
 }
 
 /** Precedes the owners of a hint marker, so that markers can be counted from the index alone. */
-export const MARKER_PREFIX = "marker ";
+export const HINT_MARKER_PREFIX = "marker ";
 
 /** Separates the owners from their checksum. */
 const CHECKSUM_SEPARATOR = " #";
@@ -95,7 +95,7 @@ const CHECKSUM_HEX_DIGITS = 8;
 export function encodeHintOwners(hintFor: readonly string[], record: Uint8Array): string {
   if (hintFor.length === 0) return "";
   const owners = hintFor.join(" ");
-  return appendChecksum(record.length === 0 ? MARKER_PREFIX + owners : owners);
+  return appendChecksum(record.length === 0 ? HINT_MARKER_PREFIX + owners : owners);
 }
 
 /** The checksum depends only on the owners, so rows with the same owners stay adjacent in the index. */
@@ -113,7 +113,9 @@ export function decodeHintOwners(hintFor: string): readonly string[] | undefined
   if (hintFor === "") return NO_OWNERS;
   const owners = hintFor.slice(0, -(CHECKSUM_SEPARATOR.length + CHECKSUM_HEX_DIGITS));
   if (appendChecksum(owners) !== hintFor) return undefined;
-  return (owners.startsWith(MARKER_PREFIX) ? owners.slice(MARKER_PREFIX.length) : owners).split(" ");
+  return (owners.startsWith(HINT_MARKER_PREFIX) ? owners.slice(HINT_MARKER_PREFIX.length) : owners).split(
+    " ",
+  );
 }
 
 export function isPosition(value: unknown): value is Uint8Array {

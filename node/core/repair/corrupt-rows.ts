@@ -69,27 +69,27 @@ export class CorruptRows {
   readonly #unreported = new Set<number>();
   /** The partitions in which a repaired key may lack a write, until the ring reports them. */
   readonly #incomplete = new Set<number>();
-  #mayHaveMarkers: boolean;
+  #mayHaveLossMarkers: boolean;
 
   constructor(deps: CorruptRowsDeps) {
     this.#deps = deps;
-    this.#mayHaveMarkers = deps.hadLossMarkers;
+    this.#mayHaveLossMarkers = deps.hadLossMarkers;
   }
 
   /** Call for each new ring, and once at startup. */
   ringChanged(): void {
     const ring = this.#deps.ring.current();
     if (ring === undefined) return;
-    this.#mayHaveMarkers ||= (ring.loss?.damagedPartitions.length ?? 0) > 0;
+    this.#mayHaveLossMarkers ||= (ring.loss?.damagedPartitions.length ?? 0) > 0;
     this.#dropReported();
-    if (this.#mayHaveMarkers) void this.#dropAcknowledgedMarkers(ring);
+    if (this.#mayHaveLossMarkers) void this.#dropAcknowledgedLossMarkers(ring);
   }
 
   /**
    * Deletes the loss markers in the partitions for which `ring` reports no loss. It stops when there is a later ring,
    * which may report these partitions again.
    */
-  async #dropAcknowledgedMarkers(ring: Ring): Promise<void> {
+  async #dropAcknowledgedLossMarkers(ring: Ring): Promise<void> {
     for (const leaves of unreportedLeaves(ring))
       while (ring === this.#deps.ring.current()) {
         const hasMore = await this.#deps.merkle.dropLossMarkers(leaves);

@@ -396,7 +396,7 @@ export class HintDelivery {
    */
   async deliver(hint: PendingHint, owner: NodeId, allowPartial: boolean): Promise<Delivery> {
     const { position, record } = hint;
-    if (record === undefined) return { status: await this.#dropMarker(hint, owner), waitingFor: [] };
+    if (record === undefined) return { status: await this.#dropHintMarker(hint, owner), waitingFor: [] };
     const { ring } = this.#deps;
     const recipients = findRecipients(owner, position, ring);
     const isForOwner = recipients[0] === owner && !isForgotten(ring.current(), owner);
@@ -449,7 +449,7 @@ export class HintDelivery {
   }
 
   /** Deletes a hint marker whose record is lost. If other owners have the record, anti-entropy repairs it. */
-  async #dropMarker(hint: PendingHint, owner: NodeId): Promise<HintResult> {
+  async #dropHintMarker(hint: PendingHint, owner: NodeId): Promise<HintResult> {
     if (!(await this.#deleteHint(hint, owner))) return "delete_failed";
     this.#deps.observer.event({ kind: "hint_marker_dropped", peerId: owner });
     return "record_lost";

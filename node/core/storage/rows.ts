@@ -24,7 +24,7 @@ export type CheckedRow =
   | { readonly state: "corrupt"; readonly owners: readonly string[] }
   /** See `isLossMarker`. */
   | { readonly state: "lost" }
-  /** A hint without a record. See `isMarker`. */
+  /** A hint without a record. See `isHintMarker`. */
   | { readonly state: "marker"; readonly row: StoredRow }
   /** A "partial" row is intact, but may lack writes that this node has acknowledged. See `isPartial`. */
   | { readonly state: "valid" | "partial"; readonly row: StoredRow; readonly record: KeyRecord };
@@ -32,7 +32,7 @@ export type CheckedRow =
 export function checkRow(row: StoredRow | undefined, hash: Digester): CheckedRow {
   if (row === undefined) return { state: "absent" };
   if (matchingDigest(row, hash) === undefined) return { state: "corrupt", owners: row.hintFor };
-  if (isMarker(row)) return { state: "marker", row };
+  if (isHintMarker(row)) return { state: "marker", row };
   if (isLossMarker(row)) return { state: "lost" };
   try {
     return { state: isPartial(row) ? "partial" : "valid", row, record: decodeFully(row.record) };
@@ -60,7 +60,7 @@ export function isIntact(row: StoredRow, hash: Digester): boolean {
 /** The MD5 of the record of a valid or partial row. Undefined for a corrupt one and for a loss marker. */
 export function verifiedDigest(row: StoredRow, hash: Digester): Uint8Array | undefined {
   const digest = matchingDigest(row, hash);
-  return digest && (isMarker(row) || tryDecode(() => decodeFully(row.record))) && digest;
+  return digest && (isHintMarker(row) || tryDecode(() => decodeFully(row.record))) && digest;
 }
 
 /**
@@ -68,7 +68,7 @@ export function verifiedDigest(row: StoredRow, hash: Digester): Uint8Array | und
  */
 export function matchingDigest(row: StoredRow, hash: Digester): Uint8Array | undefined {
   // Only a hint can be a marker.
-  if (isMarker(row) && row.hintFor.length === 0) return undefined;
+  if (isHintMarker(row) && row.hintFor.length === 0) return undefined;
   const digest = hash.md5(row.record);
   const expected = isPartial(row) ? toPartialDigest(digest) : digest;
   return compareBytes(expected, row.digest) === 0 ? digest : undefined;
@@ -157,7 +157,7 @@ export function isUnreadableHint({ record, hintFor }: StoredRow): boolean {
 
 /** Whether the row's key hashes to a different position, which means that the row or the index is corrupt. */
 export function isMisplaced(row: StoredRow, hash: Digester): boolean {
-  if (isMarker(row)) return false;
+  if (isHintMarker(row)) return false;
   try {
     return compareBytes(positionOf(decodeRecordKey(row.record), hash), row.position) !== 0;
   } catch (error) {
@@ -196,7 +196,7 @@ export function union(left: readonly string[], right: readonly string[]): readon
  * Invariant: a marker is not a replica, so reads do not return it and quorums do not count it. The owner
  * receives whatever record data.db has at the time of delivery (`resolveHint`).
  */
-export function isMarker(row: StoredRow): boolean {
+export function isHintMarker(row: StoredRow): boolean {
   return row.record.length === 0;
 }
 
@@ -243,7 +243,7 @@ type HintPayload =
 export function resolveHint(hint: StoredRow, own: StoredRow | undefined, hash: Digester): HintPayload {
   if (!isIntact(hint, hash) || isMisplaced(hint, hash)) return { state: "corrupt", database: "hints" };
   const ownDigest = own === undefined || isMisplaced(own, hash) ? undefined : verifiedDigest(own, hash);
-  if (isMarker(hint)) {
+  if (isHintMarker(hint)) {
     if (own === undefined || isLossMarker(own)) return { state: "lost", digest: hint.digest };
     if (ownDigest === undefined) return { state: "corrupt", database: "data" };
     return { state: "record", record: own.record, digest: ownDigest };
@@ -274,11 +274,15 @@ export interface RowRecount {
   readonly hints: HintCounts | undefined;
 }
 
-export const noRows: RowCounts = { data: 0, hints: 0, markers: 0, hintsByOwner: new Map() };
+export const noRows: RowCounts = { data: 0, hints: 0, hintMarkers: 0, hintsByOwner: new Map() };
 
 export function addCounts(counts: RowCounts, change: RowCounts): RowCounts {
-  const { data, hints, markers } = change;
-  const sums = { data: counts.data + data, hints: counts.hints + hints, markers: counts.markers + markers };
+  const { data, hints, hintMarkers } = change;
+  const sums = {
+    data: counts.data + data,
+    hints: counts.hints + hints,
+    hintMarkers: counts.hintMarkers + hintMarkers,
+  };
   if (change.hintsByOwner.size === 0) return { ...sums, hintsByOwner: counts.hintsByOwner };
   const hintsByOwner = new Map(counts.hintsByOwner);
   for (const [owner, count] of change.hintsByOwner) addTo(hintsByOwner, owner, count);

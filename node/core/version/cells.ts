@@ -98,7 +98,7 @@ export interface Counter extends CellBase {
   readonly canceled: ReadonlyMap<number, bigint>;
   /**
    * The increments in `total`, up to the dot counter `last`, that an update has removed. If that is all of them, the
-   * cell is a *marker*: it shows nothing, but stays in case its actor has concurrently added more.
+   * cell shows nothing, but stays in case its actor has concurrently added more.
    */
   readonly removed?: Pick<Counter, "total" | "count" | "last">;
 }

@@ -85,7 +85,7 @@ export interface UpdateExecution {
 
 export type DocumentError = CoreError<"wrong_type" | "out_of_range" | "record_too_large">;
 
-export interface ChangedCells extends Pick<DocumentView, "cells" | "markers"> {
+export interface ChangedCells extends Pick<DocumentView, "cells" | "deadCounters"> {
   readonly kind: "changed";
   readonly increments: readonly Increment[];
   /** Whether a `remove` or `take` found less than it was asked to remove. */
@@ -96,7 +96,7 @@ export interface ChangedCells extends Pick<DocumentView, "cells" | "markers"> {
 interface Draft extends UpdateExecution {
   /** Sorted and live. */
   readonly cells: Cell[];
-  readonly markers: Counter[];
+  readonly deadCounters: Counter[];
   readonly increments: Increment[];
   isIncomplete: boolean;
 }
@@ -126,7 +126,7 @@ export function applyDocumentOperations(
   const draft = {
     ...execution,
     cells: [...before],
-    markers: [...found.markers],
+    deadCounters: [...found.deadCounters],
     increments: [],
     isIncomplete: false,
   };
@@ -137,9 +137,9 @@ export function applyDocumentOperations(
     if (error === TOO_LARGE || storedLength(draft.cells) > maxLength) return tooLarge(limits);
     if (error !== undefined) return error;
   }
-  const { cells, markers, increments, isIncomplete } = draft;
+  const { cells, deadCounters, increments, isIncomplete } = draft;
   if (exceedsLimits(before, cells, limits)) return tooLarge(limits);
-  return { kind: "changed", cells, markers, increments, isIncomplete };
+  return { kind: "changed", cells, deadCounters, increments, isIncomplete };
 }
 
 const TOO_LARGE = "too_large";
@@ -215,12 +215,12 @@ function applyOperation(
   return undefined;
 }
 
-/** Turns the counter cells among these into markers. */
-function markRemoved({ markers }: Draft, removed: readonly Cell[]): void {
+/** Keeps the counter cells among these, with all their increments removed. */
+function markRemoved({ deadCounters }: Draft, removed: readonly Cell[]): void {
   for (const cell of removed) {
     if (cell.kind !== "counter") continue;
     const { total, count, last } = cell;
-    markers.push({ ...cell, removed: { total, count, last } });
+    deadCounters.push({ ...cell, removed: { total, count, last } });
   }
 }
 
@@ -299,7 +299,7 @@ function changeAt(
 }
 
 /**
- * An actor keeps adding to its own cell, even if that is a marker, which bounds the size of a counter. It starts a
+ * An actor keeps adding to its own cell, even if it was removed, which bounds the size of a counter. It starts a
  * new cell once the old one has been idle for half of `documentIdleMs`, so that it never continues a cell that
  * another node has dropped or compacted. It also does so after many canceled increments, which only compaction
  * removes.
@@ -310,7 +310,7 @@ function increment(
   path: Path,
   { op, path: names, by: amount }: Extract<DocumentOperation, { by: bigint }>,
 ): readonly Cell[] | DocumentError {
-  const { dot, nowMs, settings, markers, concurrent = [] } = draft;
+  const { dot, nowMs, settings, deadCounters, concurrent = [] } = draft;
   const before = counterValue(old);
   if (before === undefined) return wrongType(op, names, "register");
   const by = op === "take" ? -amount : amount;
@@ -328,8 +328,8 @@ function increment(
     !concurrent.some((each) => each.dot.actor === dot.actor && each.dot.n === cell.last) &&
     cell.canceled.size < recordLimits.canceled &&
     cell.modifiedMs > nowMs - settings.documentIdleMs / 2;
-  const own = old.findLast(isOwn) ?? markers.findLast(isOwn);
-  if (own !== undefined && markers.includes(own)) markers.splice(markers.indexOf(own), 1);
+  const own = old.findLast(isOwn) ?? deadCounters.findLast(isOwn);
+  if (own !== undefined && deadCounters.includes(own)) deadCounters.splice(deadCounters.indexOf(own), 1);
   const base = own ?? ({ kind: "counter", path, dot, total: 0n, count: 0, canceled: NONE } as const);
   const cell = { ...base, total: base.total + by, count: base.count + 1, last: dot.n, modifiedMs: nowMs };
   const cells = [...old.filter((each) => each !== own), cell].sort(compareCells);
@@ -438,12 +438,12 @@ export function compactCounters(found: Cells, nowMs: number, { documentIdleMs }:
     replacements.set(target, [{ ...target, total, count }]);
     for (const cell of rest) replacements.set(cell, []);
   }
-  const markers = found.markers.filter((cell) => !(isCanceled(cell) && isIdle(cell)));
-  if (replacements.size === 0 && markers.length === found.markers.length) return found;
-  return { cells: found.cells.flatMap((cell) => replacements.get(cell) ?? cell), markers };
+  const deadCounters = found.deadCounters.filter((cell) => !(isCanceled(cell) && isIdle(cell)));
+  if (replacements.size === 0 && deadCounters.length === found.deadCounters.length) return found;
+  return { cells: found.cells.flatMap((cell) => replacements.get(cell) ?? cell), deadCounters };
 }
 
-type Cells = Pick<DocumentView, "cells" | "markers">;
+type Cells = Pick<DocumentView, "cells" | "deadCounters">;
 
 /**
  * Whether a cell shows nothing because its last increment was a duplicate, rather than removed. Only compaction may
@@ -473,8 +473,8 @@ export function writeDocument(
   const { dot, nowMs, modifiedMs, settings } = execution;
   const cells = [
     ...version.cells,
-    ...version.markers.filter(isCanceled),
-    ...recentMarkers(version.markers, execution),
+    ...version.deadCounters.filter(isCanceled),
+    ...recentlyRemoved(version.deadCounters, execution),
   ].sort(compareCells);
   const vectorClock = withDot(record.vectorClock, dot);
   const origin: Instant = history?.origin ?? NEVER;
@@ -522,14 +522,14 @@ function headLifetime(
 }
 
 /**
- * The markers to keep. One is dropped after three quarters of `documentIdleMs`. Its actor stops continuing the cell
- * after one half, so by default a concurrent increment has six hours to arrive. Markers do not count toward the
- * limits of the document, so they have limits of their own.
+ * The removed counter cells to keep. One is dropped after three quarters of `documentIdleMs`. Its actor stops
+ * continuing the cell after one half, so by default a concurrent increment has six hours to arrive. These cells do not
+ * count toward the limits of the document, so they have limits of their own.
  */
-function recentMarkers(markers: readonly Counter[], { nowMs, settings }: UpdateExecution): Counter[] {
+function recentlyRemoved(deadCounters: readonly Counter[], { nowMs, settings }: UpdateExecution): Counter[] {
   let pathLength = 0;
-  return markers
-    .filter((marker) => !isCanceled(marker) && marker.modifiedMs > nowMs - 0.75 * settings.documentIdleMs)
+  return deadCounters
+    .filter((cell) => !isCanceled(cell) && cell.modifiedMs > nowMs - 0.75 * settings.documentIdleMs)
     .sort((a, b) => b.modifiedMs - a.modifiedMs)
     .slice(0, recordLimits.markers)
     .filter(({ path }) => (pathLength += path.length) <= settings.maxDocumentBytes);

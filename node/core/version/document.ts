@@ -59,8 +59,8 @@ const CELL_OVERHEAD = 24;
 export interface DocumentView {
   /** The live cells, sorted. The document exists if there is one. */
   readonly cells: readonly Cell[];
-  /** See `Counter.removed`. */
-  readonly markers: readonly Counter[];
+  /** The counter cells whose increments have all been removed or canceled. See `Counter.removed`. */
+  readonly deadCounters: readonly Counter[];
   /** Undefined if the document was never written, is deleted, or has expired. An emptied one still has it. */
   readonly history: History | undefined;
   /** See `Head`. */
@@ -101,7 +101,7 @@ export function readDocument(
     heads.push(head);
     [origin, expiresAtMs] = [originOf(head), Math.max(expiresAtMs, head.lifetime.expiresAtMs)];
   }
-  if (expiresAtMs <= nowMs) return { cells: [], markers: [], history: undefined, ended, deletedMs };
+  if (expiresAtMs <= nowMs) return { cells: [], deadCounters: [], history: undefined, ended, deletedMs };
   const cells = currentCells(
     document,
     heads.map(({ head }) => head!),
@@ -109,7 +109,7 @@ export function readDocument(
   );
   return {
     cells: cells.filter(isLive),
-    markers: cells.filter((cell): cell is Counter => !isLive(cell)),
+    deadCounters: cells.filter((cell): cell is Counter => !isLive(cell)),
     history: {
       origin,
       expiresAtMs,

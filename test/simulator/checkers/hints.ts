@@ -1,6 +1,6 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { isMarker } from "../../../node/core/storage/rows.ts";
+import { isHintMarker } from "../../../node/core/storage/rows.ts";
 import type { KeyRecord } from "../../../node/core/version/record.ts";
 import { emptyVectorClock, includes, join } from "../../../node/core/version/vector-clock.ts";
 import type { Changes } from "../world/simulated-disk.ts";
@@ -58,8 +58,8 @@ export class HintChecker {
     for (const [rowKey, row] of changes) {
       const before = holder.disk.hints.rows.get(rowKey);
       if (before === undefined) continue;
-      if (row === undefined && !isMarker(before)) this.#removedMs.set(rowKey, nowMs);
-      const hintedRecord = isMarker(before)
+      if (row === undefined && !isHintMarker(before)) this.#removedMs.set(rowKey, nowMs);
+      const hintedRecord = isHintMarker(before)
         ? this.#replicaBeforeBatch(holder, rowKey)
         : decodeValidRecord(before);
       for (const owner of before.hintFor) {
@@ -142,7 +142,9 @@ export function hintOwners(host: SimulatedHost): readonly string[] {
 }
 
 function deliverableHints({ disk }: SimulatedHost): readonly StoredRow[] {
-  return [...disk.hints.rows.values()].filter((row) => isMarker(row) || decodeValidRecord(row) !== undefined);
+  return [...disk.hints.rows.values()].filter(
+    (row) => isHintMarker(row) || decodeValidRecord(row) !== undefined,
+  );
 }
 
 function readReplica(host: SimulatedHost, rowKey: string): KeyRecord | undefined {

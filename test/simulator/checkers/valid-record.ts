@@ -1,5 +1,5 @@
 import type { StoredRow } from "../../../node/core/ports/database.ts";
-import { isMarker, verifiedDigest } from "../../../node/core/storage/rows.ts";
+import { isHintMarker, verifiedDigest } from "../../../node/core/storage/rows.ts";
 import { decodeRecord } from "../../../node/core/version/codec.ts";
 import type { KeyRecord } from "../../../node/core/version/record.ts";
 import { simulatedHash } from "../world/simulated-hash.ts";
@@ -14,7 +14,7 @@ export function decodeValidRecord(row: StoredRow): KeyRecord | undefined {
   let cached = decodeCache.get(row);
   if (cached === undefined) {
     const isValid = verifiedDigest(row, simulatedHash) !== undefined;
-    cached = { record: isValid && !isMarker(row) ? decodeRecord(row.record) : undefined };
+    cached = { record: isValid && !isHintMarker(row) ? decodeRecord(row.record) : undefined };
     decodeCache.set(row, cached);
   }
   return cached.record;

@@ -48,7 +48,7 @@ export const DAMAGE_MUTANTS: readonly Mutant[] = [
   {
     name: "loss_marker_outlives_report",
     breaks: "a lost key stays unreadable after its loss was acknowledged",
-    edits: [{ file: CORRUPT_ROWS, search: "if (this.#mayHaveMarkers) void", replace: "if (false) void" }],
+    edits: [{ file: CORRUPT_ROWS, search: "if (this.#mayHaveLossMarkers) void", replace: "if (false) void" }],
   },
   {
     name: "key_lost_without_asking_all",

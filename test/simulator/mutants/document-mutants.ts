@@ -38,13 +38,13 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "markers_never_dropped",
-    breaks: "the markers of removed counters accumulate",
+    breaks: "the cells of removed counters accumulate",
     needs: ["document_aging"],
     edits: [{ file: OPERATIONS, search: "nowMs - 0.75 * settings.documentIdleMs", replace: "0" }],
   },
   {
     name: "duplicate_cell_dropped",
-    breaks: "a cell that holds only duplicates is dropped like the marker of a removed counter",
+    breaks: "a cell that holds only duplicates is dropped like that of a removed counter",
     scenario: "documents.txt",
     edits: [{ file: OPERATIONS, search: "return removed?.last !== last;", replace: "return false;" }],
   },
@@ -80,9 +80,9 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: UPDATE,
-        search: "applyDocumentOperations({ markers, cells },",
+        search: "applyDocumentOperations({ deadCounters, cells },",
         replace:
-          "applyDocumentOperations({ markers, cells: cells.map((cell) => (found.cells.includes(cell) ? cell : " +
+          "applyDocumentOperations({ deadCounters, cells: cells.map((cell) => (found.cells.includes(cell) ? cell : " +
           "{ ...cell, dot: execution.dot, last: execution.dot.n, modifiedMs: nowMs })).sort(compareCells) },",
       },
       { file: UPDATE, search: "import { emptyDocument,", replace: "import { compareCells, emptyDocument," },

@@ -1,21 +1,21 @@
 import { compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { ItemRange, StoredRow } from "../../../node/core/ports/database.ts";
-import { addTo, isMarker, isTombstoneRecord, itemIndexKey } from "../../../node/core/storage/rows.ts";
+import { addTo, isHintMarker, isTombstoneRecord, itemIndexKey } from "../../../node/core/storage/rows.ts";
 
 /** Row counts and the item index of the in-memory databases. */
 
 /** Implements `Database.countHints` for in-memory rows. */
 export function countHintsIn(rows: Iterable<StoredRow>): {
-  markers: number;
+  hintMarkers: number;
   hintsByOwner: Map<string, number>;
 } {
   const hintsByOwner = new Map<string, number>();
-  let markers = 0;
+  let hintMarkers = 0;
   for (const row of rows) {
-    if (row.hintFor.length > 0 && isMarker(row)) markers += 1;
+    if (row.hintFor.length > 0 && isHintMarker(row)) hintMarkers += 1;
     for (const owner of row.hintFor) addTo(hintsByOwner, owner, 1);
   }
-  return { markers, hintsByOwner };
+  return { hintMarkers, hintsByOwner };
 }
 
 /** Implements `Database.countTombstones` for in-memory rows. */

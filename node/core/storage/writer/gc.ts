@@ -13,7 +13,7 @@ import { compareRanks, type Rank } from "../../version/rank.ts";
 import { highestRank, removableAt, type KeyRecord } from "../../version/record.ts";
 import { leafLowerBound } from "../merkle/leaves.ts";
 import { gcCheckResultCodec, purgeResultCodec, surveyResultCodec, sweepResultCodec } from "../messages.ts";
-import { type CheckedRow, isMarker, itemIndexKey, sameKey } from "../rows.ts";
+import { type CheckedRow, isHintMarker, itemIndexKey, sameKey } from "../rows.ts";
 import type { BatchTable } from "./batch.ts";
 import type { RowTracker } from "./row-tracker.ts";
 
@@ -266,7 +266,7 @@ export class ExpiryIndex {
     table.recordChanged(position, checked.record, undefined);
     // A hint marker refers to this row, so it is deleted with it.
     const marker = table === hints ? undefined : hints.read(position);
-    if (marker !== undefined && isMarker(marker)) hints.replace(marker, undefined);
+    if (marker !== undefined && isHintMarker(marker)) hints.replace(marker, undefined);
     return "removed";
   }
 

@@ -26,15 +26,19 @@ export class HintChanges {
     this.#budget = budget;
   }
 
-  changeOwners(batch: Batch, command: Extract<WriteCommand, { kind: "delete_hint" | "mark" }>): StoreResult {
-    const { position } = command.kind === "mark" ? command.marker : command.hint;
+  changeOwners(
+    batch: Batch,
+    command: Extract<WriteCommand, { kind: "delete_hint" | "add_hint_marker" }>,
+  ): StoreResult {
+    const { position } = command.kind === "add_hint_marker" ? command.marker : command.hint;
     const before = batch.hints.readVerified(position, this.#deps.hash);
     const after =
-      command.kind === "mark"
+      command.kind === "add_hint_marker"
         ? withOwners(before, command.marker, this.#deps.hash)
         : removeDeliveredOwner(before, batch.data.read(position), command.hint, this.#deps.hash);
     if (after === before) return STORED;
-    const error = command.kind === "mark" ? this.#budget.reserve(before, after!, "marker") : undefined;
+    const error =
+      command.kind === "add_hint_marker" ? this.#budget.reserve(before, after!, "hint_marker") : undefined;
     if (error === undefined) batch.hints.replace(before, after);
     else batch.hintsRejected += 1;
     return error ?? STORED;
@@ -141,11 +145,15 @@ export class HintBudget {
   }
 
   /** Charges the growth from `before` to `after` to the budget, or returns an error if it does not fit. */
-  reserve(before: StoredRow | undefined, after: StoredRow, kind: "copy" | "marker"): StoreError | undefined {
+  reserve(
+    before: StoredRow | undefined,
+    after: StoredRow,
+    kind: "copy" | "hint_marker",
+  ): StoreError | undefined {
     const growth = estimateRowBytes(after) - (before === undefined ? 0 : estimateRowBytes(before));
     if (growth <= 0) return undefined;
     this.#usedBytes ??= this.#hints.usedBytes();
-    if (this.#usedBytes + growth > (kind === "marker" ? MARKER_LIMIT_FACTOR : 1) * this.#maxBytes)
+    if (this.#usedBytes + growth > (kind === "hint_marker" ? HINT_MARKER_LIMIT_FACTOR : 1) * this.#maxBytes)
       return this.#fullError();
     this.#usedBytes += growth;
     return undefined;
@@ -161,7 +169,7 @@ export class HintBudget {
   }
 }
 
-const MARKER_LIMIT_FACTOR = 1.1;
+const HINT_MARKER_LIMIT_FACTOR = 1.1;
 /** The overhead of a row: its position, digest, index entries and SQLite's bookkeeping. */
 const ROW_BYTES = 160;
 /** A UUID and a separator, in both the row and its index. */

@@ -118,8 +118,8 @@ describe("SqliteDatabase", () => {
       database.remove(rowAt(1).position);
     });
     expect(found("a", undefined, 10)).to.deep.equal([7]);
-    const { markers, hintsByOwner } = database.countHints();
-    expect([markers, Object.fromEntries(hintsByOwner)]).to.deep.equal([0, { a: 1, aa: 1, b: 3, c: 1 }]);
+    const { hintMarkers, hintsByOwner } = database.countHints();
+    expect([hintMarkers, Object.fromEntries(hintsByOwner)]).to.deep.equal([0, { a: 1, aa: 1, b: 3, c: 1 }]);
   });
 
   it("finds and counts the hint markers among an owner's hints", () => {
@@ -131,10 +131,10 @@ describe("SqliteDatabase", () => {
     });
     expect(database.read(marker.position)).to.deep.include({ hintFor: ["a", "b"], record: Buffer.alloc(0) });
     expect(database.hintPositions("a", undefined, 9).map(([first]) => first)).to.deep.equal([1, 2]);
-    const { markers, hintsByOwner } = database.countHints();
-    expect([markers, Object.fromEntries(hintsByOwner)]).to.deep.equal([1, { a: 2, b: 1 }]);
+    const { hintMarkers, hintsByOwner } = database.countHints();
+    expect([hintMarkers, Object.fromEntries(hintsByOwner)]).to.deep.equal([1, { a: 2, b: 1 }]);
     inTransaction(database, () => database.write(rowAt(2, { hintFor: ["a", "b"] })));
-    expect(database.countHints().markers).to.equal(0);
+    expect(database.countHints().hintMarkers).to.equal(0);
   });
 
   it("reports bytes in use, including uncommitted rows and excluding removed ones", () => {

@@ -89,10 +89,10 @@ describe("SqliteDatabase: running counts", () => {
       [OWNER_A, 2],
       [OWNER_B, 1],
     ]);
-    expect(database.storedHintCounts()).to.deep.equal({ hints: 2, markers: 0, hintsByOwner });
+    expect(database.storedHintCounts()).to.deep.equal({ hints: 2, hintMarkers: 0, hintsByOwner });
     execute("UPDATE row_count SET total = 5 * total");
     expect(database.storedHintCounts().hints, "no index is scanned").to.equal(10);
     execute(`DELETE FROM row_count WHERE instr(kind, '${OWNER_B}')`);
-    expect(database.storedHintCounts()).to.deep.equal({ hints: 2, markers: 0, hintsByOwner });
+    expect(database.storedHintCounts()).to.deep.equal({ hints: 2, hintMarkers: 0, hintsByOwner });
   });
 });

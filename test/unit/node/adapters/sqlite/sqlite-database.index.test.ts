@@ -150,7 +150,7 @@ describe("SqliteDatabase: corrupt indexes", () => {
       expect(await deliverAll(OWNER_A)).to.deep.equal({ delivered: [...NAMES].sort(), lost: 0 });
       expect([...harness.store.rows().hintsByOwner]).to.deep.equal([[OWNER_B, 3]]);
       expect(await deliverAll(OWNER_B)).to.deep.equal({ delivered: [...NAMES].sort(), lost: 0 });
-      expect(harness.store.rows()).to.deep.include({ hints: 0, markers: 0, hintsByOwner: new Map() });
+      expect(harness.store.rows()).to.deep.include({ hints: 0, hintMarkers: 0, hintsByOwner: new Map() });
     });
   }
 

@@ -168,6 +168,6 @@ describe("orphaned hints", () => {
     const sent = await handoff.sent(INTERVAL_MS);
     expect(sent.map(({ request }) => valuesOf(request.body.record))).to.deep.equal([["a"], ["a"], ["a"]]);
     for (const hint of sent) await handoff.respond(hint);
-    expect([handoff.pending(), handoff.node.store.rows().markers]).to.deep.equal([{}, 0]);
+    expect([handoff.pending(), handoff.node.store.rows().hintMarkers]).to.deep.equal([{}, 0]);
   });
 });

@@ -139,7 +139,7 @@ describe("HintedHandoff", () => {
     const [again] = await handoff.sent(INTERVAL_MS);
     expect(valuesOf(again!.request.body.record)).to.have.members(["a", "b"]);
     await handoff.respond(again!);
-    expect([handoff.pending(), handoff.node.store.rows().markers]).to.deep.equal([{}, 0]);
+    expect([handoff.pending(), handoff.node.store.rows().hintMarkers]).to.deep.equal([{}, 0]);
   });
 
   it("drops and reports a hint marker whose record is missing", async () => {

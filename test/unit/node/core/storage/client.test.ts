@@ -23,7 +23,7 @@ const batch = {
   writes: 1,
   bytes: 10,
   durationMs: 2,
-  rowsAdded: { data: 1, hints: 0, markers: 0, hintsByOwner: new Map<string, number>() },
+  rowsAdded: { data: 1, hints: 0, hintMarkers: 0, hintsByOwner: new Map<string, number>() },
   rowsCounted: { data: undefined, hints: undefined },
   rowsDisplaced: { data: undefined, hints: undefined },
   dataRowsCorrupt: 0,
@@ -285,7 +285,12 @@ describe("StoreClient", () => {
       { kind: "row_corrupt", database: "data" },
       { kind: "batch_committed", writes: 1, bytes: 10, durationMs: 2 },
     ]);
-    expect(harness.client.rows()).to.deep.equal({ data: 1, hints: 0, markers: 0, hintsByOwner: new Map() });
+    expect(harness.client.rows()).to.deep.equal({
+      data: 1,
+      hints: 0,
+      hintMarkers: 0,
+      hintsByOwner: new Map(),
+    });
   });
 
   it("fails all pending operations when the storage threads exit", async () => {

@@ -71,10 +71,10 @@ export function update(record: KeyRecord, operations: DocumentOperation[], optio
   } = options;
   const execution = executionOn(record, options);
   const found: DocumentView = startsOver
-    ? { cells: [], markers: [], history: undefined, deletedMs: 0, ended: { ms: nowMs, tieBreak: node } }
+    ? { cells: [], deadCounters: [], history: undefined, deletedMs: 0, ended: { ms: nowMs, tieBreak: node } }
     : readDocument(record, nowMs);
-  const { cells, markers } = compact ? compactCounters(found, nowMs, defaultSettings) : found;
-  const changed = applyDocumentOperations({ cells, markers }, operations, execution, startsOver ? 2 : 1);
+  const { cells, deadCounters } = compact ? compactCounters(found, nowMs, defaultSettings) : found;
+  const changed = applyDocumentOperations({ cells, deadCounters }, operations, execution, startsOver ? 2 : 1);
   if (isError(changed)) throw new Error(changed.code);
   const { ended } = found;
   const origin = laterInstant(ended, { ms: nowMs, tieBreak: 0 });

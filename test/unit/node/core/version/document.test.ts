@@ -98,7 +98,7 @@ describe("documents", () => {
   describe("a removed counter", () => {
     const counter = repeat(200, EMPTY);
     const removed = update(counter, [remove([])], { node: 2 });
-    const markersOf = (record: KeyRecord): number => readDocument(record, 1).markers.length;
+    const countDead = (record: KeyRecord): number => readDocument(record, 1).deadCounters.length;
 
     it("spares the increments that its actor has added concurrently, however busy it is", () => {
       expect([shown(removed), shown(merge(removed, counter))]).to.deep.equal(["", ""]);
@@ -110,33 +110,33 @@ describe("documents", () => {
       expect([shown(again), again.document!.cells.length]).to.deep.equal(["2", 1]);
     });
 
-    it("keeps its marker for three quarters of the idle time", () => {
+    it("keeps its cell for three quarters of the idle time", () => {
       const base = update(cart, [remove(["milk"])]);
       const writtenAt = (nowMs: number) => update(base, [set(["city"], "Oslo")], { nowMs });
-      expect([0.75 * DAY_MS, 0.75 * DAY_MS + 1].map(writtenAt).map(markersOf)).to.deep.equal([1, 0]);
+      expect([0.75 * DAY_MS, 0.75 * DAY_MS + 1].map(writtenAt).map(countDead)).to.deep.equal([1, 0]);
     });
 
-    it("spares a concurrent increment without a marker, because its actor no longer continues an idle cell", () => {
+    it("spares a concurrent increment after its cell is dropped, because its actor no longer continues an idle cell", () => {
       const forgotten = update(counter, [remove([])], { node: 2, nowMs: DAY_MS });
       expect(shown(merge(forgotten, repeat(1, counter, { nowMs: DAY_MS / 2 + 1 })))).to.equal("1");
     });
 
-    it("keeps its marker only if it is among the latest 1,000", () => {
+    it("keeps its cell only if it is among the latest 1,000", () => {
       const many = Array.from({ length: 1_000 }, (_, i) => increment(["many", String(i)]));
       const record = update(update(cart, many, { nowMs: 2 }), [remove(["milk"]), remove(["many"])], {
         nowMs: 3,
       });
-      const { markers } = readDocument(record, 3);
-      expect(markers.map(({ modifiedMs }) => modifiedMs)).to.deep.equal(many.map(() => 2));
+      const { deadCounters } = readDocument(record, 3);
+      expect(deadCounters.map(({ modifiedMs }) => modifiedMs)).to.deep.equal(many.map(() => 2));
     });
 
-    it("keeps its marker only if the paths of the latest would fit in a document", () => {
+    it("keeps its cell only if the paths of the latest would fit in a document", () => {
       let record = EMPTY;
       for (const nowMs of [1, 2, 3]) {
         const path = [String(nowMs).repeat(200_000)];
         record = update(update(record, [increment(path)], { nowMs }), [remove(path)], { nowMs });
       }
-      expect(readDocument(record, 3).markers.map(({ modifiedMs }) => modifiedMs)).to.deep.equal([2, 3]);
+      expect(readDocument(record, 3).deadCounters.map(({ modifiedMs }) => modifiedMs)).to.deep.equal([2, 3]);
     });
   });
 
@@ -268,9 +268,9 @@ describe("documents", () => {
 
     it("limits the stored size as well, in which every cell repeats its path", () => {
       const operation = increment(["x".repeat(500_000)]);
-      const apply = (found: Pick<ChangedCells, "cells" | "markers">, node: number) =>
+      const apply = (found: Pick<ChangedCells, "cells" | "deadCounters">, node: number) =>
         applyDocumentOperations(found, [operation], executionOn(EMPTY, { node }));
-      let found: Pick<ChangedCells, "cells" | "markers"> = { cells: [], markers: [] };
+      let found: Pick<ChangedCells, "cells" | "deadCounters"> = { cells: [], deadCounters: [] };
       for (let node = 1; node <= 16; node++) found = apply(found, node) as ChangedCells;
       expect(apply(found, 17)).to.include({ code: "record_too_large" });
     });

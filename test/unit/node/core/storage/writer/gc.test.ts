@@ -151,10 +151,10 @@ describe("tombstone GC in the writer", () => {
     await storeHint("a", record);
     void harness.store.addHintMarker({ position: marked.position, owners: [OWNER_A, OWNER_B] });
     await harness.run();
-    expect(harness.store.rows()).to.include({ data: 3, hints: 2, markers: 1 });
+    expect(harness.store.rows()).to.include({ data: 3, hints: 2, hintMarkers: 1 });
     const result = await harness.until(harness.store.purge([row, marked]));
     expect(result).to.deep.equal({ kind: "purged", dropped: 4, pruned: 0 });
-    expect(harness.store.rows()).to.include({ data: 1, hints: 0, markers: 0 });
+    expect(harness.store.rows()).to.include({ data: 1, hints: 0, hintMarkers: 0 });
     expect(harness.store.rows().hintsByOwner.size).to.equal(0);
     const leaf = await harness.until(harness.store.leafHashes({ first: leafOf(row.position), count: 1 }));
     expect(leaf.kind === "read" && leaf.leaves).to.deep.equal([]);

@@ -211,19 +211,19 @@ describe("GroupCommit", () => {
       writer.send({ kind: "delete_hint", hint: { position, digest, owner } });
     deleteHintFor(OWNER_A);
     expect(rowsAdded(writer.run())).to.deep.equal([
-      { data: 0, hints: 0, markers: 0, hintsByOwner: new Map([[OWNER_A, -1]]) },
+      { data: 0, hints: 0, hintMarkers: 0, hintsByOwner: new Map([[OWNER_A, -1]]) },
     ]);
     expect(writer.hints.read(position)!.hintFor).to.deep.equal([OWNER_B]);
     writer.put("a", "2", { hintFor: [OWNER_B] });
     deleteHintFor(OWNER_B);
     expect(rowsAdded(writer.run())).to.deep.equal([
-      { data: 0, hints: 0, markers: 0, hintsByOwner: new Map() },
+      { data: 0, hints: 0, hintMarkers: 0, hintsByOwner: new Map() },
     ]);
     expect(writer.hints.count(), "the hint changed before the delete").to.equal(1);
     const changed = writer.hints.read(position)!;
     writer.send({ kind: "delete_hint", hint: { position, digest: changed.digest, owner: OWNER_B } });
     expect(rowsAdded(writer.run())).to.deep.equal([
-      { data: 0, hints: -1, markers: 0, hintsByOwner: new Map([[OWNER_B, -1]]) },
+      { data: 0, hints: -1, hintMarkers: 0, hintsByOwner: new Map([[OWNER_B, -1]]) },
     ]);
     expect(writer.hints.count()).to.equal(0);
   });
@@ -232,15 +232,19 @@ describe("GroupCommit", () => {
     const writer = new Writer();
     const { position } = keyNamed("a");
     const mark = (...owners: (typeof OWNER_A)[]) => {
-      writer.send({ kind: "mark", marker: { position, owners } });
+      writer.send({ kind: "add_hint_marker", marker: { position, owners } });
       return rowsAdded(writer.run());
     };
     expect(mark(OWNER_A)).to.deep.equal([
-      { data: 0, hints: 1, markers: 1, hintsByOwner: new Map([[OWNER_A, 1]]) },
+      { data: 0, hints: 1, hintMarkers: 1, hintsByOwner: new Map([[OWNER_A, 1]]) },
     ]);
     const { commits } = writer.hints;
-    expect(mark(OWNER_A)[0]).to.deep.include({ hints: 0, markers: 0, hintsByOwner: new Map() });
-    expect(mark(OWNER_B)[0]).to.deep.include({ hints: 0, markers: 0, hintsByOwner: new Map([[OWNER_B, 1]]) });
+    expect(mark(OWNER_A)[0]).to.deep.include({ hints: 0, hintMarkers: 0, hintsByOwner: new Map() });
+    expect(mark(OWNER_B)[0]).to.deep.include({
+      hints: 0,
+      hintMarkers: 0,
+      hintsByOwner: new Map([[OWNER_B, 1]]),
+    });
     expect(writer.hints.commits).to.equal(commits + 2);
     expect(writer.hints.read(position)).to.deep.include({
       record: new Uint8Array(0),
@@ -251,13 +255,13 @@ describe("GroupCommit", () => {
   it("merges the owners of a hint marker and a hint at the same position, in either order", () => {
     const writer = new Writer();
     const { position } = keyNamed("a");
-    writer.send({ kind: "mark", marker: { position, owners: [OWNER_B] } });
+    writer.send({ kind: "add_hint_marker", marker: { position, owners: [OWNER_B] } });
     writer.put("a", "1", { hintFor: [OWNER_A] });
     expect(rowsAdded(writer.run())).to.deep.equal([
       {
         data: 0,
         hints: 1,
-        markers: 0,
+        hintMarkers: 0,
         hintsByOwner: new Map([
           [OWNER_B, 1],
           [OWNER_A, 1],
@@ -265,7 +269,7 @@ describe("GroupCommit", () => {
       },
     ]);
     writer.put("b", "1", { hintFor: [OWNER_A] });
-    writer.send({ kind: "mark", marker: { position: keyNamed("b").position, owners: [OWNER_B] } });
+    writer.send({ kind: "add_hint_marker", marker: { position: keyNamed("b").position, owners: [OWNER_B] } });
     writer.run();
     for (const name of ["a", "b"]) {
       const row = writer.hints.read(keyNamed(name).position)!;
@@ -284,7 +288,7 @@ describe("GroupCommit", () => {
     writer.put("c", "x".repeat(1_500), { hintFor: [OWNER_A] });
     writer.put("own", "x".repeat(5_000));
     writer.put("a", "y".repeat(1_500), { hintFor: [OWNER_A] });
-    writer.send({ kind: "mark", marker: { position: keyNamed("m").position, owners: [OWNER_B] } });
+    writer.send({ kind: "add_hint_marker", marker: { position: keyNamed("m").position, owners: [OWNER_B] } });
     expect(codes(), "merging into a hint is rejected too, but local writes are unaffected").to.deep.equal([
       "hints_full",
       "ok",
@@ -323,7 +327,7 @@ describe("GroupCommit", () => {
     const writer = new Writer();
     const { position } = keyNamed("a");
     writer.put("a", "1");
-    writer.send({ kind: "mark", marker: { position, owners: [OWNER_A] } });
+    writer.send({ kind: "add_hint_marker", marker: { position, owners: [OWNER_A] } });
     writer.run();
     const { digest } = writer.data.read(position)!;
     writer.put("a", "2");
@@ -333,7 +337,7 @@ describe("GroupCommit", () => {
     const now = writer.data.read(position)!.digest;
     writer.send({ kind: "delete_hint", hint: { position, digest: now, owner: OWNER_A } });
     expect(rowsAdded(writer.run())).to.deep.equal([
-      { data: 0, hints: -1, markers: -1, hintsByOwner: new Map([[OWNER_A, -1]]) },
+      { data: 0, hints: -1, hintMarkers: -1, hintsByOwner: new Map([[OWNER_A, -1]]) },
     ]);
   });
 
@@ -344,7 +348,7 @@ describe("GroupCommit", () => {
     writer.hints.injectRow({ ...writer.hints.read(keyNamed("a").position)!, digest: new Uint8Array(16) });
     writer.put("a", "2", { hintFor: [OWNER_A] });
     expect(rowsAdded(writer.run())).to.deep.equal([
-      { data: 0, hints: 0, markers: 0, hintsByOwner: new Map() },
+      { data: 0, hints: 0, hintMarkers: 0, hintsByOwner: new Map() },
     ]);
   });
 
@@ -361,7 +365,7 @@ describe("GroupCommit", () => {
       .to.have.property("batch")
       .that.deep.includes({
         writes: 2,
-        rowsAdded: { data: 1, hints: 0, markers: 0, hintsByOwner: new Map() },
+        rowsAdded: { data: 1, hints: 0, hintMarkers: 0, hintsByOwner: new Map() },
         dataRowsCorrupt: 1,
       });
   });
@@ -475,9 +479,9 @@ describe("dropping rows", () => {
     const order = await put("order");
     harness.store.coordinate(writeOf("order", "kept", { hintFor: [OWNER_A] }));
     await harness.run();
-    expect(harness.store.rows()).to.include({ hints: 2, markers: 1 });
+    expect(harness.store.rows()).to.include({ hints: 2, hintMarkers: 1 });
     await harness.until(harness.store.dropRows([cart, order]));
-    expect(harness.store.rows()).to.include({ data: 0, hints: 1, markers: 0 });
+    expect(harness.store.rows()).to.include({ data: 0, hints: 1, hintMarkers: 0 });
     expect(hints.read(order.position)?.hintFor).to.deep.equal([OWNER_A]);
   });
 

@@ -35,10 +35,10 @@ describe("HintBudget", () => {
     budget.startBatch();
     expect(budget.reserve(undefined, rowOf(700), "copy")).to.equal(undefined);
     expect(budget.reserve(undefined, rowOf(0), "copy")).to.include({ kind: "failed" });
-    expect(budget.reserve(undefined, rowOf(0), "marker"), "1168 of 1100").to.include({ kind: "failed" });
+    expect(budget.reserve(undefined, rowOf(0), "hint_marker"), "1168 of 1100").to.include({ kind: "failed" });
     expect(budget.reserve(rowOf(700), rowOf(700), "copy")).to.equal(undefined);
     expect(budget.reserve(rowOf(600), rowOf(700), "copy")).to.include({ kind: "failed" });
-    expect(budget.reserve(rowOf(600), rowOf(700), "marker")).to.equal(undefined);
+    expect(budget.reserve(rowOf(600), rowOf(700), "hint_marker")).to.equal(undefined);
   });
 
   it("reports the current usage, the limit and the setting to change", () => {
