@@ -24,7 +24,7 @@ import type { Rpc } from "../../rpc/rpc.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { MAX_RECORD_BYTES } from "../../version/codec.ts";
 import { type Ballot, ballotCodec, compareBallots, maxBallot, NO_BALLOT } from "../../version/consensus.ts";
-import { FENCE, type OpenRounds } from "./open-rounds.ts";
+import { CLOSE_ROUNDS, type OpenRounds } from "./open-rounds.ts";
 
 /**
  * An owner's side of Paxos (proposer.ts): it promises ballots, and stores a proposal unless it has promised a higher
@@ -124,7 +124,7 @@ export class Acceptor {
       await this.#fetchRing(from, request.ballot);
       return this.accept(request);
     });
-    deps.rpc.handle(FENCE, (request) => this.#fence(request, request.ballot));
+    deps.rpc.handle(CLOSE_ROUNDS, (request) => this.#closeRounds(request, request.ballot));
   }
 
   /** At least as high as every ballot that this node has promised. */
@@ -134,7 +134,7 @@ export class Acceptor {
 
   /** Promises the ballot for all keys, because this node may have promised it before and forgotten. */
   raiseFloor(ballot: Ballot): void {
-    // Assume unknown open rounds even if the floor is already high enough. A peer's fence may have raised the floor
+    // Assume unknown open rounds even if the floor is already high enough. A peer's pass may have raised the floor
     // above a prepare that this node granted before it lost its disk, and that round may still be open.
     this.#deps.openRounds.forget();
     if (compareBallots(ballot, this.#floor) <= 0) return;
@@ -211,8 +211,8 @@ export class Acceptor {
     return this.#checkRing(ballot) ?? { status: "granted", at, record: undefined, source: "replica" };
   }
 
-  /** See `FENCE`. A ballot of an earlier ring needs no higher floor, because `#checkRing` already refuses it. */
-  async #fence(ring: RingVersion, ballot: Ballot): Promise<boolean> {
+  /** See `CLOSE_ROUNDS`. A ballot of an earlier ring needs no higher floor, because `#checkRing` already refuses it. */
+  async #closeRounds(ring: RingVersion, ballot: Ballot): Promise<boolean> {
     const current = this.#deps.ring.current();
     if (current === undefined || compareRings(current, ring) !== 0 || compareRings(ballot, ring) > 0)
       return false;

@@ -21,8 +21,8 @@ import { type Ballot, ballotCodec, compareBallots } from "../../version/consensu
  * A round stays open if its condition was false, or its proposer has failed. After a restart or a ring change, any
  * key may have one. A *pass* closes all of these:
  *
- * 1. It *fences* each peer replica, which from then on stores no proposal of these rounds.
- * 2. It waits for an anti-entropy exchange with each peer that began after the fence, and so has brought that peer's
+ * 1. It sends `CLOSE_ROUNDS` to each peer replica, which from then on stores no proposal of these rounds.
+ * 2. It waits for an anti-entropy exchange with each peer that began after that call, and so has brought that peer's
  *    proposals.
  */
 
@@ -37,7 +37,7 @@ export interface OpenRoundsDeps extends Pick<Runtime, "self" | "clock" | "timers
 }
 
 /** The response is true once the peer, which has this ring, durably refuses all ballots up to this one. */
-export const FENCE = endpoint(
+export const CLOSE_ROUNDS = endpoint(
   "conditional.fence",
   struct({ generation: varint, epoch: varint, ballot: ballotCodec }),
   bool,
@@ -49,7 +49,7 @@ type Rounds = Map<string, Ballot | "several"> | undefined;
 
 interface Pass {
   readonly rounds: Rounds;
-  readonly fence: RingVersion & { readonly ballot: Ballot };
+  readonly request: RingVersion & { readonly ballot: Ballot };
   readonly peers: Map<NodeId, PeerProgress>;
 }
 
@@ -57,13 +57,13 @@ interface Pass {
 interface PeerProgress {
   /** The partitions that anti-entropy has yet to compare. */
   readonly partitions: Set<number>;
-  fencedMs: number;
+  closedMs: number;
   nextStepMs: number;
 }
 
-/** Also the time that the rounds in progress get to finish before they are fenced. */
+/** Also the time that the rounds in progress get to finish before they are closed. */
 const STEP_INTERVAL_MS = 1_000;
-const FENCE_TIMEOUT_MS = 5_000;
+const CLOSE_TIMEOUT_MS = 5_000;
 
 export class OpenRounds {
   readonly #deps: OpenRoundsDeps;
@@ -113,7 +113,7 @@ export class OpenRounds {
   /** Call this when this node has everything that the peer had in these partitions at `sinceMs`. */
   compared(peer: NodeId, partitions: readonly number[], sinceMs: number): void {
     const progress = this.#pass?.peers.get(peer);
-    if (progress === undefined || sinceMs < progress.fencedMs) return;
+    if (progress === undefined || sinceMs < progress.closedMs) return;
     for (const partition of partitions) progress.partitions.delete(partition);
     if (progress.partitions.size === 0) this.#pass!.peers.delete(peer);
     if (this.#pass!.peers.size === 0) this.#pass = undefined;
@@ -139,24 +139,26 @@ export class OpenRounds {
       const owners = survivingOwnersOf(ring, partition);
       if (!owners.includes(self)) continue;
       for (const peer of owners.filter((owner) => owner !== self)) {
-        if (!peers.has(peer)) peers.set(peer, { partitions: new Set(), fencedMs: Infinity, nextStepMs: 0 });
+        if (!peers.has(peer)) peers.set(peer, { partitions: new Set(), closedMs: Infinity, nextStepMs: 0 });
         peers.get(peer)!.partitions.add(partition);
       }
     }
-    const fence = { generation: current.generation, epoch: current.epoch, ballot: highest() };
-    this.#pass = { rounds: this.#rounds, fence, peers };
+    const request = { generation: current.generation, epoch: current.epoch, ballot: highest() };
+    this.#pass = { rounds: this.#rounds, request, peers };
     this.#rounds = new Map();
     this.#nextPassMs = clock.monotonicMs() + settings.antiEntropyIntervalMs;
   }
 
-  async #advance(peer: NodeId, progress: PeerProgress, { fence }: Pass): Promise<void> {
+  async #advance(peer: NodeId, progress: PeerProgress, { request }: Pass): Promise<void> {
     const { rpc, clock, settings, timeoutScale, compareSoon } = this.#deps;
-    if (progress.fencedMs === Infinity) {
+    if (progress.closedMs === Infinity) {
       progress.nextStepMs = Infinity;
-      const { response } = await rpc.call(peer, FENCE, fence, { timeoutMs: FENCE_TIMEOUT_MS * timeoutScale });
+      const { response } = await rpc.call(peer, CLOSE_ROUNDS, request, {
+        timeoutMs: CLOSE_TIMEOUT_MS * timeoutScale,
+      });
       progress.nextStepMs = 0;
       if (response !== true) return;
-      progress.fencedMs = clock.monotonicMs();
+      progress.closedMs = clock.monotonicMs();
     }
     // Keep asking for an exchange, because one that the peer initiates can take its place, and does not count.
     progress.nextStepMs = clock.monotonicMs() + settings.antiEntropyIntervalMs / 4;
