@@ -56,7 +56,7 @@ export interface TombstoneGcDeps extends Runtime {
    * Advances the GC epochs of the databases. Resolves to the round that they had reached before, or to
    * undefined if the update was rejected or could not be written.
    */
-  readonly advanceEpoch: (clock: GcEpoch) => Promise<number | undefined>;
+  readonly advanceGcEpoch: (clock: GcEpoch) => Promise<number | undefined>;
   readonly isRecovering: () => boolean;
   /** The total of this process's stalls, including one that has only just ended. */
   readonly stalledMs: () => number;
@@ -264,9 +264,9 @@ class Round {
     const first = await this.#survey(undefined);
     const startMs = clock.monotonicMs();
     const graceMs = Math.max(...Array.from(first.values(), (response) => response.graceMs));
-    const reached = await this.#reachNewEpoch();
+    const reached = await this.#reachNewGcEpoch();
     await sleep(GRACE_MARGIN * graceMs, timers);
-    await this.#advanceEpoch({ reached, passed: reached });
+    await this.#advanceGcEpoch({ reached, passed: reached });
     for (;;) {
       const waitedMs = clock.monotonicMs() - startMs;
       const second = await this.#survey(first);
@@ -308,10 +308,10 @@ class Round {
    * before, so no older backup has it. It is the current wall time whenever that is greater, which makes it
    * human-readable and keeps a cluster that was restored as a whole from reusing an epoch.
    */
-  async #reachNewEpoch(): Promise<number> {
+  async #reachNewGcEpoch(): Promise<number> {
     let reached = Math.max(1, Math.floor(this.#deps.clock.wallMs()));
     for (let attempt = 1; attempt <= MAX_ADVANCE_ATTEMPTS; attempt++) {
-      const reachedBefore = await this.#advanceEpoch({ reached, passed: 0 });
+      const reachedBefore = await this.#advanceGcEpoch({ reached, passed: 0 });
       if (reachedBefore < reached) return reached;
       reached = reachedBefore + 1;
     }
@@ -320,7 +320,7 @@ class Round {
   }
 
   /** Resolves to the highest epoch that any member had reached before. */
-  async #advanceEpoch(clock: GcEpoch): Promise<number> {
+  async #advanceGcEpoch(clock: GcEpoch): Promise<number> {
     const responses = await this.#ask(this.#members, () => ({ kind: "advance", clock }));
     return Math.max(...Array.from(responses.values(), ({ reachedBefore }) => reachedBefore));
   }
@@ -486,7 +486,7 @@ class GcServer {
         return { status: "survey", keys, mark, graceMs, stalledMs: Math.ceil(this.#deps.stalledMs()) };
       }
       case "advance": {
-        const reachedBefore = await this.#deps.advanceEpoch(request.clock);
+        const reachedBefore = await this.#deps.advanceGcEpoch(request.clock);
         return reachedBefore === undefined ? REJECTED : { status: "advance", reachedBefore };
       }
       case "purge": {

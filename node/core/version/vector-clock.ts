@@ -20,7 +20,7 @@ export interface Dot {
 export type ActorId = string & { readonly __brand: "ActorId" };
 
 const ACTOR = /^[0-9a-f]{16}#(0|[1-9][0-9]{0,9})$/;
-export const MAX_EPOCH = 0xffff_ffff;
+export const MAX_ACTOR_EPOCH = 0xffff_ffff;
 /** The log of superseded writes stores a counter in 32 bits. A key gets a new actor when its counter reaches this. */
 export const MAX_COUNTER = 0xffff_ffff;
 
@@ -28,7 +28,7 @@ export const MAX_COUNTER = 0xffff_ffff;
  * Throws TypeError unless the text is 16 lowercase hex digits, `#`, and an actor epoch of at most 32 bits.
  */
 export function parseActorId(text: string): ActorId {
-  if (!ACTOR.test(text) || Number(text.slice(17)) > MAX_EPOCH) {
+  if (!ACTOR.test(text) || Number(text.slice(17)) > MAX_ACTOR_EPOCH) {
     throw new TypeError(`invalid actor ID: ${JSON.stringify(text)}`);
   }
   return text as ActorId;
@@ -167,7 +167,7 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
 export class ActorAllocator {
   readonly #generateActor: () => string;
   #databaseActor: string;
-  #lastEpoch = counterOrigin.value;
+  #lastActorEpoch = counterOrigin.value;
 
   /** `generateActor` returns a new database actor, as 16 hex digits. */
   constructor(generateActor: () => string) {
@@ -181,7 +181,7 @@ export class ActorAllocator {
    */
   rotate(): void {
     this.#databaseActor = this.#generateActor();
-    this.#lastEpoch = 0;
+    this.#lastActorEpoch = 0;
   }
 
   /**
@@ -206,9 +206,9 @@ export class ActorAllocator {
       if (n > 0 && n < MAX_COUNTER && maxCounter(seen, actor) <= n) return { actor, n: n + 1 };
     }
     for (;;) {
-      if (this.#lastEpoch === MAX_EPOCH) this.rotate();
-      this.#lastEpoch += 1;
-      const actor = `${this.#databaseActor}#${this.#lastEpoch}` as ActorId;
+      if (this.#lastActorEpoch === MAX_ACTOR_EPOCH) this.rotate();
+      this.#lastActorEpoch += 1;
+      const actor = `${this.#databaseActor}#${this.#lastActorEpoch}` as ActorId;
       // Only a faulty peer can send an actor epoch that was never allocated. Skip it rather than fail.
       if (maxCounter(vectorClock, actor) === 0 && maxCounter(seen, actor) === 0) return { actor, n: 1 };
     }

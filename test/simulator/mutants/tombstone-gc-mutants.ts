@@ -114,8 +114,8 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/recovery/stale-data.ts",
-        search: "rows[name] > 0 && this.#epochs[name].reached < round",
-        replace: "rows[name] > 0 && this.#epochs[name].reached < Math.min(0, round)",
+        search: "rows[name] > 0 && this.#gcEpochs[name].reached < round",
+        replace: "rows[name] > 0 && this.#gcEpochs[name].reached < Math.min(0, round)",
       },
     ],
   },

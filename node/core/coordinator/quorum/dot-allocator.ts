@@ -4,7 +4,7 @@ import {
   type ActorId,
   type Dot,
   MAX_COUNTER,
-  MAX_EPOCH,
+  MAX_ACTOR_EPOCH,
   type VectorClock,
 } from "../../version/vector-clock.ts";
 import type { WriteResult } from "../types.ts";
@@ -26,9 +26,9 @@ export class DotAllocator {
   readonly #random: Random;
   /** Generated along with the first actor epoch. */
   #processId = UNASSIGNED;
-  #lastEpoch = MAX_EPOCH;
-  /** These are indexed by the epoch modulo their length. */
-  #epochs = new Uint32Array(1_024);
+  #lastActorEpoch = MAX_ACTOR_EPOCH;
+  /** These are indexed by the actor epoch modulo their length. */
+  #actorEpochs = new Uint32Array(1_024);
   #counters = new Uint32Array(1_024);
   #wasContinued = new Uint8Array(1_024);
   /** The actor of each key's latest forwarded write, in two generations. The older one is evicted as a whole. */
@@ -84,9 +84,9 @@ export class DotAllocator {
   }
 
   take({ actor, n }: Dot): void {
-    const epoch = this.#epochOf(actor);
-    const slot = this.#slot(epoch);
-    this.#epochs[slot] = epoch;
+    const actorEpoch = this.#actorEpochOf(actor);
+    const slot = this.#slot(actorEpoch);
+    this.#actorEpochs[slot] = actorEpoch;
     this.#counters[slot] = n;
     this.#wasContinued[slot] = Number(n > 1);
   }
@@ -102,22 +102,24 @@ export class DotAllocator {
   /** Undefined unless this process still has the actor's counter. */
   #continue(actor: ActorId): Dot | undefined {
     if (!actor.startsWith(this.#processId)) return undefined;
-    const epoch = this.#epochOf(actor);
-    const slot = this.#slot(epoch);
+    const actorEpoch = this.#actorEpochOf(actor);
+    const slot = this.#slot(actorEpoch);
     const n = this.#counters[slot]!;
-    return this.#epochs[slot] === epoch && n < MAX_COUNTER ? { actor, n: n + 1 } : undefined;
+    return this.#actorEpochs[slot] === actorEpoch && n < MAX_COUNTER ? { actor, n: n + 1 } : undefined;
   }
 
   #begin(): Dot {
     for (;;) {
-      if (this.#lastEpoch === MAX_EPOCH) {
-        this.#lastEpoch = this.#processId === UNASSIGNED ? counterOrigin.value : 0;
+      if (this.#lastActorEpoch === MAX_ACTOR_EPOCH) {
+        this.#lastActorEpoch = this.#processId === UNASSIGNED ? counterOrigin.value : 0;
         this.#processId = generateId(this.#random);
       }
-      const epoch = ++this.#lastEpoch;
-      if (epoch >= this.#counters.length && this.#counters.length < MAX_TRACKED_EPOCHS) this.#grow();
-      const slot = this.#slot(epoch);
-      if (this.#wasContinued[slot] === 0) return { actor: `${this.#processId}#${epoch}` as ActorId, n: 1 };
+      const actorEpoch = ++this.#lastActorEpoch;
+      if (actorEpoch >= this.#counters.length && this.#counters.length < MAX_TRACKED_ACTOR_EPOCHS)
+        this.#grow();
+      const slot = this.#slot(actorEpoch);
+      if (this.#wasContinued[slot] === 0)
+        return { actor: `${this.#processId}#${actorEpoch}` as ActorId, n: 1 };
       this.#wasContinued[slot] = 0;
     }
   }
@@ -129,17 +131,17 @@ export class DotAllocator {
       grown.set(old);
       return grown;
     };
-    this.#epochs = grow(this.#epochs, new Uint32Array(length));
+    this.#actorEpochs = grow(this.#actorEpochs, new Uint32Array(length));
     this.#counters = grow(this.#counters, new Uint32Array(length));
     this.#wasContinued = grow(this.#wasContinued, new Uint8Array(length));
   }
 
-  #epochOf(actor: ActorId): number {
+  #actorEpochOf(actor: ActorId): number {
     return Number(actor.slice(this.#processId.length + 1));
   }
 
-  #slot(epoch: number): number {
-    return epoch % this.#counters.length;
+  #slot(actorEpoch: number): number {
+    return actorEpoch % this.#counters.length;
   }
 }
 
@@ -171,4 +173,4 @@ function nameOf(position: Uint8Array): number {
 
 const UNASSIGNED = "unassigned";
 const MAX_FORWARDED_KEYS = 16_384;
-const MAX_TRACKED_EPOCHS = 2 ** 20;
+const MAX_TRACKED_ACTOR_EPOCHS = 2 ** 20;

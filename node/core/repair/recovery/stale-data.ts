@@ -107,7 +107,7 @@ export class StaleDataDetector {
   readonly #reports = new Map<NodeId, GcEpochReport>();
   readonly #openGates = new Set<NodeId>();
   /** The epochs that are on stable storage. */
-  #epochs: Readonly<Record<DatabaseName, GcEpoch>>;
+  #gcEpochs: Readonly<Record<DatabaseName, GcEpoch>>;
   /** The epochs that both databases should have. Stale databases do not advance to them. */
   #accepted: GcEpoch;
   #staleDatabases: readonly DatabaseName[] = [];
@@ -120,14 +120,14 @@ export class StaleDataDetector {
 
   constructor(deps: StaleDataDetectorDeps) {
     this.#deps = deps;
-    this.#epochs = deps.store.opened().gcEpoch;
-    this.#accepted = maxGcEpoch(this.#epochs.data, this.#epochs.hints);
+    this.#gcEpochs = deps.store.opened().gcEpoch;
+    this.#accepted = maxGcEpoch(this.#gcEpochs.data, this.#gcEpochs.hints);
     deps.rpc.handle(CONFIRM_REFILL, ({ round, ring }) => ({ isConfirmed: this.#canRefill(round, ring) }));
   }
 
   /** The GC epochs that this node reports to its peers. */
   get clock(): GcEpoch {
-    const { reached, passed } = this.#epochs.data;
+    const { reached, passed } = this.#gcEpochs.data;
     return { reached, passed };
   }
 
@@ -166,11 +166,11 @@ export class StaleDataDetector {
   }
 
   reportTo(peer: NodeId): GcEpochReport {
-    const peerEpochs = this.#reports.get(peer)?.clock;
+    const peerGcEpoch = this.#reports.get(peer)?.clock;
     return {
       clock: this.clock,
       role: this.#role(),
-      isBehind: peerEpochs !== undefined && this.#isBehind(peerEpochs),
+      isBehind: peerGcEpoch !== undefined && this.#isBehind(peerGcEpoch),
     };
   }
 
@@ -211,7 +211,7 @@ export class StaleDataDetector {
     this.#isOutvoted = this.peersBehind.length > Math.max(1, members / 2);
     this.#updateGates();
     if (!this.isStale && !this.#hasStored(this.#accepted))
-      void this.#persistEpochs(this.#accepted).then(() => this.#updateGates());
+      void this.#persistGcEpochs(this.#accepted).then(() => this.#updateGates());
   }
 
   /**
@@ -219,10 +219,10 @@ export class StaleDataDetector {
    * undefined if the write failed, this node is stale, or it is asked to pass a round that it has not
    * reached.
    */
-  async advanceEpoch(clock: GcEpoch): Promise<number | undefined> {
+  async advanceGcEpoch(clock: GcEpoch): Promise<number | undefined> {
     const { reached } = this.#accepted;
     if (this.isStale || clock.passed > reached) return undefined;
-    return (await this.#persistEpochs(clock)) ? reached : undefined;
+    return (await this.#persistGcEpochs(clock)) ? reached : undefined;
   }
 
   /**
@@ -232,9 +232,9 @@ export class StaleDataDetector {
   async acceptStaleData(): Promise<boolean> {
     const claims = [...this.#reports.values()].map(({ clock }) => clock.passed);
     const reached = Math.max(this.#accepted.passed, ...claims);
-    const databases = DATABASES.filter((name) => this.#epochs[name].reached < reached);
+    const databases = DATABASES.filter((name) => this.#gcEpochs[name].reached < reached);
     if (databases.length === 0) return true;
-    if (!(await this.#persistEpochs({ reached, passed: 0 }))) return false;
+    if (!(await this.#persistGcEpochs({ reached, passed: 0 }))) return false;
     this.#deps.observer.event({ kind: "stale_data_accepted", databases });
     this.evaluate();
     return true;
@@ -276,7 +276,7 @@ export class StaleDataDetector {
     });
   }
 
-  #witnessEpochs(): GcEpoch[] {
+  #witnessGcEpochs(): GcEpoch[] {
     return [...this.#reports.values()].filter(({ role }) => role === "witness").map(({ clock }) => clock);
   }
 
@@ -285,7 +285,7 @@ export class StaleDataDetector {
    * reached. This is needed because rounds do not advance non-members, and a member may have missed an update.
    */
   #acceptCorroborated(): void {
-    const clocks = this.#witnessEpochs().filter((clock) => isLater(clock, this.#accepted));
+    const clocks = this.#witnessGcEpochs().filter((clock) => isLater(clock, this.#accepted));
     const [, second = 0] = clocks.map(({ passed }) => passed).sort((a, b) => b - a);
     if (second >= this.#accepted.passed) this.#acceptPassed(second);
     // If this node has reached every round that a witness has passed, it has missed no purge that the witness knows of,
@@ -301,7 +301,7 @@ export class StaleDataDetector {
    */
   #trustedSingleClaim(): number {
     if (!this.#deps.recovery.hasLocalEvidence && this.#membershipState() !== "joining") return 0;
-    const reachedByAll = Math.min(...this.#witnessEpochs().map(({ reached }) => reached));
+    const reachedByAll = Math.min(...this.#witnessGcEpochs().map(({ reached }) => reached));
     const claims = [...this.#reports.values()].filter(({ role }) => isServing(role));
     return Math.max(0, ...claims.map(({ clock }) => clock.passed).filter((round) => round <= reachedByAll));
   }
@@ -325,11 +325,11 @@ export class StaleDataDetector {
   /** A database without rows cannot be stale. */
   #databasesBehind(round: number): DatabaseName[] {
     const rows = this.#deps.store.rows();
-    return DATABASES.filter((name) => rows[name] > 0 && this.#epochs[name].reached < round);
+    return DATABASES.filter((name) => rows[name] > 0 && this.#gcEpochs[name].reached < round);
   }
 
   #hasStored(clock: GcEpoch): boolean {
-    return DATABASES.every((name) => !isLater(clock, this.#epochs[name]));
+    return DATABASES.every((name) => !isLater(clock, this.#gcEpochs[name]));
   }
 
   #updateGates(): void {
@@ -338,7 +338,7 @@ export class StaleDataDetector {
 
   #updateGate(peer: NodeId): void {
     const { clock, role, isBehind } = this.#reports.get(peer)!;
-    const isAhead = DATABASES.some((name) => this.#epochs[name].reached < clock.passed);
+    const isAhead = DATABASES.some((name) => this.#gcEpochs[name].reached < clock.passed);
     if (this.isStale || role === "stale" || isBehind || isAhead) this.#openGates.delete(peer);
     else if (!this.#openGates.has(peer)) {
       this.#openGates.add(peer);
@@ -347,11 +347,11 @@ export class StaleDataDetector {
   }
 
   /** Resolves to true once the epochs are on stable storage. */
-  async #persistEpochs(clock: GcEpoch): Promise<boolean> {
+  async #persistGcEpochs(clock: GcEpoch): Promise<boolean> {
     const stored = await this.#deps.store.advanceGcEpoch(clock);
     if (stored.kind === "failed") return false;
-    const { data, hints } = this.#epochs;
-    this.#epochs = { data: maxGcEpoch(data, clock), hints: maxGcEpoch(hints, clock) };
+    const { data, hints } = this.#gcEpochs;
+    this.#gcEpochs = { data: maxGcEpoch(data, clock), hints: maxGcEpoch(hints, clock) };
     this.#accepted = maxGcEpoch(this.#accepted, clock);
     return true;
   }
@@ -361,7 +361,7 @@ export class StaleDataDetector {
     this.#staleDatabases = this.#databasesBehind(passed);
     this.#missedRound = passed;
     if (wasStale || !this.isStale) return;
-    const reached = Math.min(...this.#staleDatabases.map((name) => this.#epochs[name].reached));
+    const reached = Math.min(...this.#staleDatabases.map((name) => this.#gcEpochs[name].reached));
     this.#deps.observer.event({
       kind: "stale_data_detected",
       databases: this.#staleDatabases,
@@ -379,7 +379,7 @@ export class StaleDataDetector {
     this.#isQuarantining = false;
     // If both databases have missed the round, the entire volume was restored, so the ring store has lost its Paxos
     // promises too. Otherwise the node must keep its vote, which may be needed for a majority.
-    const isVolumeRestored = DATABASES.every((name) => this.#epochs[name].reached < this.#missedRound);
+    const isVolumeRestored = DATABASES.every((name) => this.#gcEpochs[name].reached < this.#missedRound);
     const ring = isVolumeRestored && this.#staleDatabases.includes("data") ? (["ring"] as const) : [];
     if (this.isStale) quarantine([...this.#staleDatabases, ...ring]);
   }

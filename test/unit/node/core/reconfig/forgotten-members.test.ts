@@ -97,7 +97,7 @@ describe("a ring with forgotten members", () => {
     await forget(c);
     const snapshot = a.disk.data.snapshot();
     for (const passed of [0, 1]) {
-      for (const { core } of [a, b]) void core.recovery.staleData.advanceEpoch({ reached: 1, passed });
+      for (const { core } of [a, b]) void core.recovery.staleData.advanceGcEpoch({ reached: 1, passed });
       await cluster.settle();
     }
     await a.restart(() => a.disk.data.restore(snapshot));

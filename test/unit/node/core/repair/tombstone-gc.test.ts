@@ -262,7 +262,7 @@ describe("tombstone GC", () => {
 
   it("has all members reach a GC epoch above their own, whatever the clock, and pass it after the grace period", async () => {
     const future = 2 ** 50;
-    await cluster.run(fallback.core.recovery.staleData.advanceEpoch({ reached: future, passed: 0 }));
+    await cluster.run(fallback.core.recovery.staleData.advanceGcEpoch({ reached: future, passed: 0 }));
     const epochs: unknown[] = [];
     dropRequests(owner, (request) => request.kind === "advance" && epochs.push(request.clock) < 0);
     enableGc([initiator]);

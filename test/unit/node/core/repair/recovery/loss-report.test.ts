@@ -128,7 +128,7 @@ describe("the report of owners that lose their files", () => {
     for (const passed of [0, 1])
       await cluster.run(
         Promise.all(
-          cluster.nodes.map(({ core }) => core.recovery.staleData.advanceEpoch({ reached: 1, passed })),
+          cluster.nodes.map(({ core }) => core.recovery.staleData.advanceGcEpoch({ reached: 1, passed })),
         ),
       );
     await write("new");

@@ -31,7 +31,7 @@ describe("StaleDataDetector", () => {
     const advanceAll = (passed: number) =>
       cluster.nodes
         .filter(({ isUp }) => isUp)
-        .map((node) => node.core.recovery.staleData.advanceEpoch({ reached: at, passed }));
+        .map((node) => node.core.recovery.staleData.advanceGcEpoch({ reached: at, passed }));
     const reaching = advanceAll(0);
     await cluster.settle();
     expect(Math.max(...(await Promise.all(reaching)).map((before) => before ?? Infinity))).to.be.lessThan(at);
@@ -49,7 +49,7 @@ describe("StaleDataDetector", () => {
 
   async function falsifyEpoch(node: TestNode, round: number): Promise<void> {
     for (const passed of [0, round]) {
-      void node.core.recovery.staleData.advanceEpoch({ reached: round, passed });
+      void node.core.recovery.staleData.advanceGcEpoch({ reached: round, passed });
       await cluster.settle();
     }
     await restore(node, takeSnapshot(node));
@@ -201,7 +201,7 @@ describe("StaleDataDetector", () => {
   it("catches up if only some members passed a round, because nothing was purged", async () => {
     const snapshot = takeSnapshot(x);
     await runGcRound(100, false);
-    void y.core.recovery.staleData.advanceEpoch({ reached: 100, passed: 100 });
+    void y.core.recovery.staleData.advanceGcEpoch({ reached: 100, passed: 100 });
     await cluster.settle();
     await restore(x, snapshot);
     await cluster.advance(2_000);
@@ -284,7 +284,7 @@ describe("StaleDataDetector", () => {
       false,
       [false, false],
     ]);
-    expect(await x.core.recovery.staleData.advanceEpoch({ reached: 100, passed: 100 })).to.equal(undefined);
+    expect(await x.core.recovery.staleData.advanceGcEpoch({ reached: 100, passed: 100 })).to.equal(undefined);
   });
 
   it("waits for an administrator if its data has no other replica", async () => {
