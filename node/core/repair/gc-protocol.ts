@@ -73,7 +73,7 @@ export const gcRequestCodec = oneOf(
     }),
     purge: struct({ kind: literal("purge"), rows: gcRowsCodec }),
     // Sent between the surveys to advance the GC epoch; see tombstone-gc.ts.
-    advance: struct({ kind: literal("advance"), clock: gcEpochCodec }),
+    advance: struct({ kind: literal("advance"), gcEpoch: gcEpochCodec }),
   },
   ({ kind }) => kind,
 );

@@ -56,7 +56,7 @@ export interface TombstoneGcDeps extends Runtime {
    * Advances the GC epochs of the databases. Resolves to the round that they had reached before, or to
    * undefined if the update was rejected or could not be written.
    */
-  readonly advanceGcEpoch: (clock: GcEpoch) => Promise<number | undefined>;
+  readonly advanceGcEpoch: (gcEpoch: GcEpoch) => Promise<number | undefined>;
   readonly isRecovering: () => boolean;
   /** The total of this process's stalls, including one that has only just ended. */
   readonly stalledMs: () => number;
@@ -320,8 +320,8 @@ class Round {
   }
 
   /** Resolves to the highest epoch that any member had reached before. */
-  async #advanceGcEpoch(clock: GcEpoch): Promise<number> {
-    const responses = await this.#ask(this.#members, () => ({ kind: "advance", clock }));
+  async #advanceGcEpoch(gcEpoch: GcEpoch): Promise<number> {
+    const responses = await this.#ask(this.#members, () => ({ kind: "advance", gcEpoch }));
     return Math.max(...Array.from(responses.values(), ({ reachedBefore }) => reachedBefore));
   }
 
@@ -486,7 +486,7 @@ class GcServer {
         return { status: "survey", keys, mark, graceMs, stalledMs: Math.ceil(this.#deps.stalledMs()) };
       }
       case "advance": {
-        const reachedBefore = await this.#deps.advanceGcEpoch(request.clock);
+        const reachedBefore = await this.#deps.advanceGcEpoch(request.gcEpoch);
         return reachedBefore === undefined ? REJECTED : { status: "advance", reachedBefore };
       }
       case "purge": {

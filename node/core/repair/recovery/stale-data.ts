@@ -63,6 +63,7 @@ const ROLES = ["witness", "unverified", "outvoted", "stale"] as const;
 
 /** What a node reports about itself to one peer. */
 export interface GcEpochReport {
+  /** The sender's GC epoch. The report is sent as JSON, so this name is part of the protocol. */
   readonly clock: GcEpoch;
   readonly role: Role;
   /** Whether the sender has not reached a round that the receiver has passed. */
@@ -126,7 +127,7 @@ export class StaleDataDetector {
   }
 
   /** The GC epochs that this node reports to its peers. */
-  get clock(): GcEpoch {
+  get gcEpoch(): GcEpoch {
     const { reached, passed } = this.#gcEpochs.data;
     return { reached, passed };
   }
@@ -168,7 +169,7 @@ export class StaleDataDetector {
   reportTo(peer: NodeId): GcEpochReport {
     const peerGcEpoch = this.#reports.get(peer)?.clock;
     return {
-      clock: this.clock,
+      clock: this.gcEpoch,
       role: this.#role(),
       isBehind: peerGcEpoch !== undefined && this.#isBehind(peerGcEpoch),
     };
@@ -192,7 +193,7 @@ export class StaleDataDetector {
       this.#deps.observer.event({
         kind: "gc_clock_conflict",
         peerId: peer,
-        localGcEpoch: this.clock.reached,
+        localGcEpoch: this.gcEpoch.reached,
         peerGcEpoch: passed,
       });
   }
@@ -219,10 +220,10 @@ export class StaleDataDetector {
    * undefined if the write failed, this node is stale, or it is asked to pass a round that it has not
    * reached.
    */
-  async advanceGcEpoch(clock: GcEpoch): Promise<number | undefined> {
+  async advanceGcEpoch(gcEpoch: GcEpoch): Promise<number | undefined> {
     const { reached } = this.#accepted;
-    if (this.isStale || clock.passed > reached) return undefined;
-    return (await this.#persistGcEpochs(clock)) ? reached : undefined;
+    if (this.isStale || gcEpoch.passed > reached) return undefined;
+    return (await this.#persistGcEpochs(gcEpoch)) ? reached : undefined;
   }
 
   /**
@@ -243,7 +244,7 @@ export class StaleDataDetector {
   #canRefill(round: number, ringDigest: string): boolean {
     const { ring, recovery } = this.#deps;
     return (
-      this.clock.reached >= round &&
+      this.gcEpoch.reached >= round &&
       !this.isStaleOrOutvoted &&
       recovery.hasOwnedData &&
       !this.isDataCorrupt &&
@@ -285,14 +286,14 @@ export class StaleDataDetector {
    * reached. This is needed because rounds do not advance non-members, and a member may have missed an update.
    */
   #acceptCorroborated(): void {
-    const clocks = this.#witnessGcEpochs().filter((clock) => isLater(clock, this.#accepted));
-    const [, second = 0] = clocks.map(({ passed }) => passed).sort((a, b) => b - a);
+    const gcEpochs = this.#witnessGcEpochs().filter((gcEpoch) => isLater(gcEpoch, this.#accepted));
+    const [, second = 0] = gcEpochs.map(({ passed }) => passed).sort((a, b) => b - a);
     if (second >= this.#accepted.passed) this.#acceptPassed(second);
     // If this node has reached every round that a witness has passed, it has missed no purge that the witness knows of,
     // and can adopt the witness's `reached`.
-    for (const clock of clocks)
-      if (!this.#isBehind(clock))
-        this.#accepted = maxGcEpoch(this.#accepted, { reached: clock.reached, passed: 0 });
+    for (const gcEpoch of gcEpochs)
+      if (!this.#isBehind(gcEpoch))
+        this.#accepted = maxGcEpoch(this.#accepted, { reached: gcEpoch.reached, passed: 0 });
   }
 
   /**
@@ -328,8 +329,8 @@ export class StaleDataDetector {
     return DATABASES.filter((name) => rows[name] > 0 && this.#gcEpochs[name].reached < round);
   }
 
-  #hasStored(clock: GcEpoch): boolean {
-    return DATABASES.every((name) => !isLater(clock, this.#gcEpochs[name]));
+  #hasStored(gcEpoch: GcEpoch): boolean {
+    return DATABASES.every((name) => !isLater(gcEpoch, this.#gcEpochs[name]));
   }
 
   #updateGates(): void {
@@ -347,12 +348,12 @@ export class StaleDataDetector {
   }
 
   /** Resolves to true once the epochs are on stable storage. */
-  async #persistGcEpochs(clock: GcEpoch): Promise<boolean> {
-    const stored = await this.#deps.store.advanceGcEpoch(clock);
+  async #persistGcEpochs(gcEpoch: GcEpoch): Promise<boolean> {
+    const stored = await this.#deps.store.advanceGcEpoch(gcEpoch);
     if (stored.kind === "failed") return false;
     const { data, hints } = this.#gcEpochs;
-    this.#gcEpochs = { data: maxGcEpoch(data, clock), hints: maxGcEpoch(hints, clock) };
-    this.#accepted = maxGcEpoch(this.#accepted, clock);
+    this.#gcEpochs = { data: maxGcEpoch(data, gcEpoch), hints: maxGcEpoch(hints, gcEpoch) };
+    this.#accepted = maxGcEpoch(this.#accepted, gcEpoch);
     return true;
   }
 

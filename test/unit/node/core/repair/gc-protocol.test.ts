@@ -21,7 +21,7 @@ const request: fc.Arbitrary<GcRequest> = fc.oneof(
   fc.record({ kind: fc.constant("purge" as const), rows }),
   fc.record({
     kind: fc.constant("advance" as const),
-    clock: fc.record({ reached: fc.maxSafeNat(), passed: fc.maxSafeNat() }),
+    gcEpoch: fc.record({ reached: fc.maxSafeNat(), passed: fc.maxSafeNat() }),
   }),
 );
 const response: fc.Arbitrary<GcResponse> = fc.oneof(

@@ -264,7 +264,7 @@ describe("tombstone GC", () => {
     const future = 2 ** 50;
     await cluster.run(fallback.core.recovery.staleData.advanceGcEpoch({ reached: future, passed: 0 }));
     const epochs: unknown[] = [];
-    dropRequests(owner, (request) => request.kind === "advance" && epochs.push(request.clock) < 0);
+    dropRequests(owner, (request) => request.kind === "advance" && epochs.push(request.gcEpoch) < 0);
     enableGc([initiator]);
     await cluster.advance(GRACE_MS);
     expect(epochs.at(-1)).to.deep.equal({ reached: future + 1, passed: 0 });

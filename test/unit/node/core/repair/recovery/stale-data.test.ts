@@ -153,7 +153,7 @@ describe("StaleDataDetector", () => {
     x.disk.data.restore(emptyFile);
     x.disk.hints.restore(emptyFile);
     await x.restart();
-    expect([x.core.recovery.staleData.clock, exchanges(x)]).to.deep.equal([
+    expect([x.core.recovery.staleData.gcEpoch, exchanges(x)]).to.deep.equal([
       { reached: 100, passed: 100 },
       [true, true],
     ]);
@@ -216,7 +216,7 @@ describe("StaleDataDetector", () => {
     await cluster.heal();
     await cluster.advance(6_000);
     expect([
-      y.core.recovery.staleData.clock.passed,
+      y.core.recovery.staleData.gcEpoch.passed,
       x.core.recovery.staleData.isStaleOrOutvoted,
     ]).to.deep.equal([0, false]);
     expect(exchanges(x)).to.deep.equal([true, false]);
