@@ -15,7 +15,7 @@ export interface Dot {
 }
 
 /**
- * `<database actor as 16 hex digits>#<actor epoch>`. `ActorAllocator` explains why actors are short-lived.
+ * `<actor prefix as 16 hex digits>#<actor epoch>`. `ActorAllocator` explains why actors are short-lived.
  */
 export type ActorId = string & { readonly __brand: "ActorId" };
 
@@ -153,9 +153,9 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
 }
 
 /**
- * Allocates the dots of the writes that this node coordinates. An actor is `<database actor>#<actor epoch>`:
+ * Allocates the dots of the writes that this node coordinates. An actor is `<actor prefix>#<actor epoch>`:
  *
- * - The database actor is 64 random bits, regenerated at every process start, after every failed commit, and
+ * - The actor prefix is 64 random bits, regenerated at every process start, after every failed commit, and
  *   when its epochs run out. This node therefore never reuses a dot, even if its disk is lost, restored or rolled
  *   back, or if the dot reached other nodes before its commit failed.
  * - A key gets a new actor epoch whenever its row has no record of this process coordinating it. A row that
@@ -165,14 +165,14 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
  * (docs/contributing/decisions/0001).
  */
 export class ActorAllocator {
-  readonly #generateActor: () => string;
-  #databaseActor: string;
+  readonly #generatePrefix: () => string;
+  #actorPrefix: string;
   #lastActorEpoch = counterOrigin.value;
 
-  /** `generateActor` returns a new database actor, as 16 hex digits. */
-  constructor(generateActor: () => string) {
-    this.#generateActor = generateActor;
-    this.#databaseActor = generateActor();
+  /** `generatePrefix` returns a new actor prefix, as 16 hex digits. */
+  constructor(generatePrefix: () => string) {
+    this.#generatePrefix = generatePrefix;
+    this.#actorPrefix = generatePrefix();
   }
 
   /**
@@ -180,7 +180,7 @@ export class ActorAllocator {
    * row still ends at A:1, so the next put gets A:2 too, and a merge takes the two values for one.
    */
   rotate(): void {
-    this.#databaseActor = this.#generateActor();
+    this.#actorPrefix = this.#generatePrefix();
     this.#lastActorEpoch = 0;
   }
 
@@ -200,7 +200,7 @@ export class ActorAllocator {
     vectorClock: VectorClock;
     seen: VectorClock;
   }): Dot {
-    if (localActor.startsWith(`${this.#databaseActor}#`)) {
+    if (localActor.startsWith(`${this.#actorPrefix}#`)) {
       const actor = localActor as ActorId;
       const n = maxCounter(vectorClock, actor);
       if (n > 0 && n < MAX_COUNTER && maxCounter(seen, actor) <= n) return { actor, n: n + 1 };
@@ -208,7 +208,7 @@ export class ActorAllocator {
     for (;;) {
       if (this.#lastActorEpoch === MAX_ACTOR_EPOCH) this.rotate();
       this.#lastActorEpoch += 1;
-      const actor = `${this.#databaseActor}#${this.#lastActorEpoch}` as ActorId;
+      const actor = `${this.#actorPrefix}#${this.#lastActorEpoch}` as ActorId;
       // Only a faulty peer can send an actor epoch that was never allocated. Skip it rather than fail.
       if (maxCounter(vectorClock, actor) === 0 && maxCounter(seen, actor) === 0) return { actor, n: 1 };
     }

@@ -25,7 +25,7 @@ import type { WriteResult } from "../types.ts";
 export class DotAllocator {
   readonly #random: Random;
   /** Generated along with the first actor epoch. */
-  #processId = UNASSIGNED;
+  #actorPrefix = UNASSIGNED;
   #lastActorEpoch = MAX_ACTOR_EPOCH;
   /** These are indexed by the actor epoch modulo their length. */
   #actorEpochs = new Uint32Array(1_024);
@@ -101,7 +101,7 @@ export class DotAllocator {
 
   /** Undefined unless this process still has the actor's counter. */
   #continue(actor: ActorId): Dot | undefined {
-    if (!actor.startsWith(this.#processId)) return undefined;
+    if (!actor.startsWith(this.#actorPrefix)) return undefined;
     const actorEpoch = this.#actorEpochOf(actor);
     const slot = this.#slot(actorEpoch);
     const n = this.#counters[slot]!;
@@ -111,15 +111,15 @@ export class DotAllocator {
   #begin(): Dot {
     for (;;) {
       if (this.#lastActorEpoch === MAX_ACTOR_EPOCH) {
-        this.#lastActorEpoch = this.#processId === UNASSIGNED ? counterOrigin.value : 0;
-        this.#processId = generateId(this.#random);
+        this.#lastActorEpoch = this.#actorPrefix === UNASSIGNED ? counterOrigin.value : 0;
+        this.#actorPrefix = generateId(this.#random);
       }
       const actorEpoch = ++this.#lastActorEpoch;
       if (actorEpoch >= this.#counters.length && this.#counters.length < MAX_TRACKED_ACTOR_EPOCHS)
         this.#grow();
       const slot = this.#slot(actorEpoch);
       if (this.#wasContinued[slot] === 0)
-        return { actor: `${this.#processId}#${actorEpoch}` as ActorId, n: 1 };
+        return { actor: `${this.#actorPrefix}#${actorEpoch}` as ActorId, n: 1 };
       this.#wasContinued[slot] = 0;
     }
   }
@@ -137,7 +137,7 @@ export class DotAllocator {
   }
 
   #actorEpochOf(actor: ActorId): number {
-    return Number(actor.slice(this.#processId.length + 1));
+    return Number(actor.slice(this.#actorPrefix.length + 1));
   }
 
   #slot(actorEpoch: number): number {

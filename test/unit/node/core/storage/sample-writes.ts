@@ -56,7 +56,7 @@ export function seenDots(...dots: Dot[]): Uint8Array {
   return seenBytes({ vector, dotCloud: new Map() });
 }
 
-/** A `Random` that returns a counter, so that database actors are distinct and predictable. */
+/** A `Random` that returns a counter, so that actor prefixes are distinct and predictable. */
 export function countingRandom(start = 0): Random {
   let count = start;
   return {

@@ -72,11 +72,11 @@ export class Replica {
   }
 }
 
-/** The production allocator. Real database actors are random, but these are numbered so that none repeats. */
+/** The production allocator. Real actor prefixes are random, but these are numbered so that none repeats. */
 export function productionAllocator(replica: number): DotSource {
   let starts = 0;
-  const databaseActor = () => `${hex(replica + 1)}${hex(++starts)}`;
-  const actors = new ActorAllocator(databaseActor);
+  const actorPrefix = () => `${hex(replica + 1)}${hex(++starts)}`;
+  const actors = new ActorAllocator(actorPrefix);
   return {
     nextDot: (row) => actors.nextDot(row),
     restart: () => actors.rotate(),
