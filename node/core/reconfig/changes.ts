@@ -349,13 +349,13 @@ function findReleasable(ring: Ring, getReport: ReportLookup, timeoutMs: number):
 const NO_REPORT: Omit<ReportedNode, "zone"> = { isHealthy: false, downMs: 0 };
 
 /** The number of healthy, admitted voters that precede this node, or undefined if it is not one of them. */
-export function proposerRank(ring: Ring, self: NodeId, getReport: ReportLookup): number | undefined {
+export function proposerTurn(ring: Ring, self: NodeId, getReport: ReportLookup): number | undefined {
   const eligible = votersOf(ring).filter(({ id }) => {
     const { isHealthy, ringStore = "" } = getReport(id) ?? { isHealthy: false };
     return isHealthy && isAdmitted(ring, id, ringStore);
   });
-  const rank = eligible.findIndex(({ id }) => id === self);
-  return rank < 0 ? undefined : rank;
+  const turn = eligible.findIndex(({ id }) => id === self);
+  return turn < 0 ? undefined : turn;
 }
 
 interface AutoReconfigDeps extends Runtime {
@@ -375,7 +375,7 @@ const CHECK_INTERVAL_MS = 1_000;
  * further member waits this many checks longer, and takes over if the step is still due. Duplicate proposals
  * are harmless.
  */
-const CHECKS_PER_RANK = 15;
+const CHECKS_PER_TURN = 15;
 
 export class AutoReconfig {
   readonly #deps: AutoReconfigDeps;
@@ -402,10 +402,10 @@ export class AutoReconfig {
     const checks = this.#pending.checks++;
     if (step.kind === "admit" && hasLostMostStores(current, getReport)) {
       const position = survivorsOf(current).findIndex(({ id }) => id === self);
-      if (position >= 0 && checks >= position * CHECKS_PER_RANK) await readmitAll();
+      if (position >= 0 && checks >= position * CHECKS_PER_TURN) await readmitAll();
       return;
     }
-    const rank = proposerRank(current, self, getReport);
-    if (rank !== undefined && checks >= rank * CHECKS_PER_RANK) await propose(step);
+    const turn = proposerTurn(current, self, getReport);
+    if (turn !== undefined && checks >= turn * CHECKS_PER_TURN) await propose(step);
   }
 }

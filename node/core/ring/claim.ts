@@ -162,9 +162,9 @@ function moveToQuotas(plan: ClaimPlan, quotas: Int32Array): void {
   const gainers = Array.from(quotas, (quota, member) => ({ member, gain: quota - loads[member]! }))
     .filter(({ gain }) => gain > 0)
     .sort((a, b) => b.gain - a.gain || a.member - b.member);
-  gainers.forEach(({ member, gain }, rank) => {
+  gainers.forEach(({ member, gain }, index) => {
     const stride = plan.partitionCount / gain;
-    const first = Math.floor((stride * rank) / gainers.length);
+    const first = Math.floor((stride * index) / gainers.length);
     for (let i = 0; i < gain; i++) {
       const target = Math.floor(first + i * stride) % plan.partitionCount;
       const partition = findBestPartition(plan, { member, target, surplus });

@@ -261,12 +261,12 @@ const PENALTY = { otherNode: 1, otherZone: 2, slow: 1e4, unresponsive: 2e4 } as 
  * Returns the healthy nodes in order of preference. Slow nodes follow the others, and those that did not respond to
  * this request come last. Within each group: this node, then by distance, then this node's zone first, then as given.
  */
-export function rankNodes(
+export function orderNodes(
   nodes: readonly NodeId[],
   { unresponsive, zoneOf }: Pick<RequestPlan, "unresponsive" | "zoneOf">,
   { self, isHealthy, isSlow, latency }: CoordinatorDeps,
 ): NodeId[] {
-  const ranked: NodeId[] = [];
+  const ordered: NodeId[] = [];
   const costs: number[] = [];
   const ownZone = zoneOf(self);
   for (const node of nodes) {
@@ -277,24 +277,24 @@ export function rankNodes(
       cost += latency.distanceMs(node) + (zoneOf(node) === ownZone ? PENALTY.otherNode : PENALTY.otherZone);
     }
     // An insertion sort, because this runs for every request, nearly always on three nodes.
-    let at = ranked.length;
+    let at = ordered.length;
     for (; at > 0 && costs[at - 1]! > cost; at--) {
-      ranked[at] = ranked[at - 1]!;
+      ordered[at] = ordered[at - 1]!;
       costs[at] = costs[at - 1]!;
     }
-    ranked[at] = node;
+    ordered[at] = node;
     costs[at] = cost;
   }
-  return ranked;
+  return ordered;
 }
 
-/** Like `rankNodes`, but does not prefer this node's zone, where a hint would be the second copy of a write. */
-export function rankFallbacks(
+/** Like `orderNodes`, but does not prefer this node's zone, where a hint would be the second copy of a write. */
+export function orderFallbacks(
   nodes: readonly NodeId[],
   { unresponsive }: RequestPlan,
   deps: CoordinatorDeps,
 ): NodeId[] {
-  return rankNodes(nodes, { unresponsive, zoneOf: () => "" }, deps);
+  return orderNodes(nodes, { unresponsive, zoneOf: () => "" }, deps);
 }
 
 /**

@@ -8,7 +8,7 @@ import type { NodeSettings } from "../../settings.ts";
 import { successorOf, toStoredName } from "../../version/item-name.ts";
 import { kindOf } from "../../version/kind.ts";
 import { hedgeDelayMs, mayReplace } from "../quorum/hedging.ts";
-import { rankNodes, remainingMs, type RequestPlan } from "../quorum/plan.ts";
+import { orderNodes, remainingMs, type RequestPlan } from "../quorum/plan.ts";
 import { nextOwnerFirst } from "../quorum/read-round.ts";
 import type { ReadDeps } from "../quorum/read.ts";
 import type {
@@ -118,7 +118,7 @@ function queryOwners(query: RangeQuery, plan: RequestPlan, deps: PageDeps): Prom
   const { r } = plan.quorum;
   // The same order as in a get, so that reading an item again repairs the owner whose list was outdated.
   const owners = nextOwnerFirst(plan.routes.read.owners, deps.self);
-  const candidates = rankNodes(owners, plan, deps).filter((node) =>
+  const candidates = orderNodes(owners, plan, deps).filter((node) =>
     deps.countsForQuorum(node, [plan.routes.read.partition]),
   );
   if (candidates.length < r) return Promise.resolve(undefined);

@@ -9,7 +9,7 @@ import {
 } from "../../ports/scan.ts";
 import { endOfShard, partitionOf } from "../../ring/ring.ts";
 import { PAGE } from "../../rpc/replica-endpoints.ts";
-import { rankNodes, remainingMs, type RequestPlan } from "../quorum/plan.ts";
+import { orderNodes, remainingMs, type RequestPlan } from "../quorum/plan.ts";
 import type { ReadDeps } from "../quorum/read.ts";
 import type { BucketKey, PageResult, PageRequest } from "../types.ts";
 import {
@@ -141,7 +141,7 @@ function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps:
     const end = endOfShard(partition, partitions);
     if (compareBytes(from, end) >= 0) continue;
     const { owners } = deps.ring.routes(partition).read;
-    const candidates = rankNodes(owners, plan, deps).filter((node) =>
+    const candidates = orderNodes(owners, plan, deps).filter((node) =>
       deps.countsForQuorum(node, [partition]),
     );
     for (const node of candidates) nodes.add(node);

@@ -59,7 +59,7 @@ export interface ChangeDriverDeps extends Runtime {
 
 const POLL_INTERVAL_MS = 1_000;
 /** A member's polling interval grows by this many `POLL_INTERVAL_MS` for each healthy member before it. */
-const RANK_FACTOR = 15;
+const POLLS_PER_TURN = 15;
 /** After a call to `blockers()`, the change counts as watched and is polled at full rate for this long. */
 const WATCHED_MS = 10_000;
 const RESPONSE_TIMEOUT_MS = 2_000;
@@ -149,12 +149,12 @@ export class ChangeDriver {
     const isWatched = monotonicMs - this.#watchedMs <= WATCHED_MS;
     const waitMs = isWatched
       ? POLL_INTERVAL_MS
-      : POLL_INTERVAL_MS * (1 + RANK_FACTOR * this.#rank(this.#change.ring));
+      : POLL_INTERVAL_MS * (1 + POLLS_PER_TURN * this.#turn(this.#change.ring));
     return monotonicMs - this.#lastPollMs >= waitMs;
   }
 
-  /** Healthy voters rank first, by ID. */
-  #rank(ring: Ring): number {
+  /** Healthy voters come first, by ID. */
+  #turn(ring: Ring): number {
     const { self, isHealthy } = this.#deps;
     const voters = votersOf(ring).map(({ id }) => id);
     const live = voters.filter((id) => id !== self && isHealthy(id));

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import {
-  proposerRank,
+  proposerTurn,
   type ReportedNode,
   findAutomaticStep,
 } from "../../../../../node/core/reconfig/changes.ts";
@@ -35,7 +35,7 @@ function nextStep(
     if (override !== null) reports.set(nodeId(n), { ...healthy, ...override });
   }
   const getReport = (id: NodeId): ReportedNode | undefined => reports.get(id);
-  return proposerRank(ring, nodeId(self), getReport) === 0
+  return proposerTurn(ring, nodeId(self), getReport) === 0
     ? findAutomaticStep(ring, getReport, DAY_MS)
     : undefined;
 }
