@@ -53,7 +53,7 @@ export interface RequestLog {
   readonly trimmedRetryMs: number;
 }
 
-export type Cell = Register | Member | Counter;
+export type Cell = Register | SetMember | Counter;
 
 interface CellBase {
   readonly path: Path;
@@ -76,7 +76,7 @@ export interface Register extends Element {
 }
 
 /** A member of the set at `path`. */
-export interface Member extends Element {
+export interface SetMember extends Element {
   readonly kind: "member";
 }
 
