@@ -2,7 +2,7 @@ import { type Log, pluralize } from "../../common/log.ts";
 import { percentEncode } from "../core/codec/bytes.ts";
 import type { BucketKey, RequestErrorCode } from "../core/coordinator/types.ts";
 import type { NodeId } from "../core/node-id.ts";
-import type { Outcome } from "../core/requests/admission.ts";
+import type { RequestOutcome } from "../core/requests/admission.ts";
 import {
   type Caller,
   hasPrecondition,
@@ -64,7 +64,7 @@ export class RequestMonitor {
     this.#deps = deps;
   }
 
-  finished(request: RequestHead, caller: Caller, outcome: Outcome): void {
+  finished(request: RequestHead, caller: Caller, outcome: RequestOutcome): void {
     const hasFailed = outcome.result?.kind === "failed" && UNAVAILABLE.has(outcome.result.code);
     for (const counter of this.#counters)
       counter.add(request, caller, sizeOf(caller, outcome.result), hasFailed);
@@ -121,7 +121,7 @@ export class RequestMonitor {
   #log(
     request: RequestHead,
     caller: Caller,
-    { result, trace, queuedMs, durationMs }: Outcome,
+    { result, trace, queuedMs, durationMs }: RequestOutcome,
     hasFailed: boolean,
   ): void {
     const { log, self, locate } = this.#deps;
