@@ -180,9 +180,9 @@ export class ExpiryIndex {
     if (dueMs < indexedMs) {
       // Remove the later entry that the new one replaces. Otherwise each renewal of a 30-day TTL would leave an
       // obsolete entry for 30 days.
-      const replacedMs = this.#nextDueMs(before);
-      if (dueMs < replacedMs && replacedMs < Infinity)
-        expiry.remove({ minute: minuteAfter(replacedMs), position });
+      const previousDueMs = this.#nextDueMs(before);
+      if (dueMs < previousDueMs && previousDueMs < Infinity)
+        expiry.remove({ minute: minuteAfter(previousDueMs), position });
       expiry.add({ minute: minuteAfter(dueMs), position });
     }
     if (!tracksGcCandidates) return;
