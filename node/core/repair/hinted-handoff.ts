@@ -17,7 +17,7 @@ import {
   type RingView,
 } from "../ring/preference-list.ts";
 import { isEvicted, isForgotten, partitionOf, type Ring } from "../ring/ring.ts";
-import { isStale, REPLICATE } from "../rpc/replica-endpoints.ts";
+import { isRingOutdated, REPLICATE } from "../rpc/replica-endpoints.ts";
 import type { Rpc } from "../rpc/rpc.ts";
 import { backoffMs, every, sleep, type Throttle } from "../scheduling.ts";
 import type { NodeSettings } from "../settings.ts";
@@ -396,7 +396,7 @@ export class HintDelivery {
    */
   async deliver(hint: PendingHint, owner: NodeId, allowPartial: boolean): Promise<Delivery> {
     const { position, record } = hint;
-    if (record === undefined) return { status: await this.#dropMarker(hint, owner), waitingFor: [] };
+    if (record === undefined) return { status: await this.#dropHintMarker(hint, owner), waitingFor: [] };
     const { ring } = this.#deps;
     const recipients = findRecipients(owner, position, ring);
     const isForOwner = recipients[0] === owner && !isForgotten(ring.current(), owner);
@@ -445,11 +445,11 @@ export class HintDelivery {
       await sleep(HANDOFF.sendRetryMs, this.#deps.timers);
       return this.#send(recipient, position, record, attempt + 1);
     }
-    return response === undefined || isStale(response) ? "failed" : toSendStatus(response);
+    return response === undefined || isRingOutdated(response) ? "failed" : toSendStatus(response);
   }
 
   /** Deletes a hint marker whose record is lost. If other owners have the record, anti-entropy repairs it. */
-  async #dropMarker(hint: PendingHint, owner: NodeId): Promise<HintResult> {
+  async #dropHintMarker(hint: PendingHint, owner: NodeId): Promise<HintResult> {
     if (!(await this.#deleteHint(hint, owner))) return "delete_failed";
     this.#deps.observer.event({ kind: "hint_marker_dropped", peerId: owner });
     return "record_lost";

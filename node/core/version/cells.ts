@@ -53,7 +53,7 @@ export interface RequestLog {
   readonly trimmedRetryMs: number;
 }
 
-export type Cell = Register | Member | Counter;
+export type Cell = Register | SetMember | Counter;
 
 interface CellBase {
   readonly path: Path;
@@ -76,7 +76,7 @@ export interface Register extends Element {
 }
 
 /** A member of the set at `path`. */
-export interface Member extends Element {
+export interface SetMember extends Element {
   readonly kind: "member";
 }
 
@@ -98,7 +98,7 @@ export interface Counter extends CellBase {
   readonly canceled: ReadonlyMap<number, bigint>;
   /**
    * The increments in `total`, up to the dot counter `last`, that an update has removed. If that is all of them, the
-   * cell is a *marker*: it shows nothing, but stays in case its actor has concurrently added more.
+   * cell shows nothing, but stays in case its actor has concurrently added more.
    */
   readonly removed?: Pick<Counter, "total" | "count" | "last">;
 }

@@ -285,8 +285,8 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
     await this.respond(request, REPLICATE.response, { kind: "ok" });
   }
 
-  async rejectStale(request: SentRequest, replicaRing: RingVersion): Promise<void> {
-    await this.respond(request, REPLICATE.response, { kind: "stale", replicaRing });
+  async rejectOutdated(request: SentRequest, replicaRing: RingVersion): Promise<void> {
+    await this.respond(request, REPLICATE.response, { kind: "outdated", replicaRing });
   }
 
   async respondToRead(request: SentRequest, read: ReplicaRead): Promise<void> {
@@ -374,9 +374,9 @@ export function forwardedPut(text: string, options: Partial<RequestOptions> = {}
 }
 
 /** The result of a write on a healthy disk that does not have the key. */
-function writeToEmptyDisk(write: CoordinatedWrite, databaseActor: string): MergeResult & { kind: "ok" } {
+function writeToEmptyDisk(write: CoordinatedWrite, actorPrefix: string): MergeResult & { kind: "ok" } {
   const limits = { maxSiblings: 100, maxRecordBytes: 1_000_000 };
-  const actors = new ActorAllocator(() => databaseActor);
+  const actors = new ActorAllocator(() => actorPrefix);
   const result = applyCoordinated({ state: "absent" }, write, {
     actors,
     limits,

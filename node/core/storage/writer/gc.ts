@@ -13,7 +13,7 @@ import { compareRanks, type Rank } from "../../version/rank.ts";
 import { highestRank, removableAt, type KeyRecord } from "../../version/record.ts";
 import { leafLowerBound } from "../merkle/leaves.ts";
 import { gcCheckResultCodec, purgeResultCodec, surveyResultCodec, sweepResultCodec } from "../messages.ts";
-import { type CheckedRow, isMarker, itemIndexKey, sameKey } from "../rows.ts";
+import { type CheckedRow, isHintMarker, itemIndexKey, sameKey } from "../rows.ts";
 import type { BatchTable } from "./batch.ts";
 import type { RowTracker } from "./row-tracker.ts";
 
@@ -180,9 +180,9 @@ export class ExpiryIndex {
     if (dueMs < indexedMs) {
       // Remove the later entry that the new one replaces. Otherwise each renewal of a 30-day TTL would leave an
       // obsolete entry for 30 days.
-      const replacedMs = this.#nextDueMs(before);
-      if (dueMs < replacedMs && replacedMs < Infinity)
-        expiry.remove({ minute: minuteAfter(replacedMs), position });
+      const previousDueMs = this.#nextDueMs(before);
+      if (dueMs < previousDueMs && previousDueMs < Infinity)
+        expiry.remove({ minute: minuteAfter(previousDueMs), position });
       expiry.add({ minute: minuteAfter(dueMs), position });
     }
     if (!tracksGcCandidates) return;
@@ -266,7 +266,7 @@ export class ExpiryIndex {
     table.recordChanged(position, checked.record, undefined);
     // A hint marker refers to this row, so it is deleted with it.
     const marker = table === hints ? undefined : hints.read(position);
-    if (marker !== undefined && isMarker(marker)) hints.replace(marker, undefined);
+    if (marker !== undefined && isHintMarker(marker)) hints.replace(marker, undefined);
     return "removed";
   }
 

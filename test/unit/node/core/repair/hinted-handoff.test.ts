@@ -35,7 +35,7 @@ describe("HintedHandoff", () => {
     await handoff.cluster.advance(HANDOFF.maxSettleMs);
     const [hint] = await handoff.sent();
     expect(hint!.request.ringVersion).to.deep.equal({ generation: 0, epoch: 2 });
-    await handoff.respond(hint!, { kind: "stale", replicaRing: cutover! });
+    await handoff.respond(hint!, { kind: "outdated", replicaRing: cutover! });
     expect(handoff.pending()).to.deep.equal({ [OWNER]: 1 });
     await handoff.cluster.install(cutover!, [handoff.node]);
     await handoff.cluster.node(OWNER).restart();
@@ -139,7 +139,7 @@ describe("HintedHandoff", () => {
     const [again] = await handoff.sent(INTERVAL_MS);
     expect(valuesOf(again!.request.body.record)).to.have.members(["a", "b"]);
     await handoff.respond(again!);
-    expect([handoff.pending(), handoff.node.store.rows().markers]).to.deep.equal([{}, 0]);
+    expect([handoff.pending(), handoff.node.store.rows().hintMarkers]).to.deep.equal([{}, 0]);
   });
 
   it("drops and reports a hint marker whose record is missing", async () => {
