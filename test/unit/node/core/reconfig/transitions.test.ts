@@ -2,28 +2,12 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
 import { previewChange } from "../../../../../node/core/reconfig/plan.ts";
-import {
-  barrierSize,
-  endBlockers,
-  cutoverBlockers,
-  computeMoves,
-  type PartitionMove,
-  type Step,
-  stepBetween,
-  applyStep,
-  transferSources,
-} from "../../../../../node/core/reconfig/transitions.ts";
+import { applyStep, barrierSize, computeMoves, countReplicasMoved, cutoverBlockers, endBlockers, type PartitionMove, type Step, stepBetween, transferSources } from "../../../../../node/core/reconfig/transitions.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { scaled } from "../../../../support/property-defaults.ts";
-import { join, leave, mustPlan, replace, changeScenarios } from "./change-fixtures.ts";
-import { makeBeginStep, applyChange, mustApplyStep } from "./step-fixtures.ts";
-import {
-  member,
-  makeMembers,
-  nodeId,
-  makeRing,
-  ringStoreId,
-} from "../../../../support/virtual/ring-fixtures.ts";
+import { makeMembers, makeRing, member, nodeId, ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";
+import { changeScenarios, join, leave, mustPlan, replace } from "./change-fixtures.ts";
+import { applyChange, makeBeginStep, mustApplyStep } from "./step-fixtures.ts";
 
 const stable = makeRing({ members: makeMembers(4), partitions: 64 });
 const { transfer, cutover, ended, canceled } = applyChange(stable, join(member(4)));
@@ -283,5 +267,37 @@ describe("change progress", () => {
     expect(blockers(2, a, d)).to.deep.equal([{ partition: 7, node: undefined, actual: 1, required: 2 }]);
     expect(blockers(2, a, b)).to.deep.equal([]);
     expect(blockers(1, a, b)).to.deep.equal([{ partition: 7, node: undefined, actual: 2, required: 3 }]);
+  });
+});
+
+
+describe("count of moved replicas", () => {
+  const stable = makeRing({ members: makeMembers(3), partitions: 16 });
+  const request = { type: "join", joining: [member(3), member(4)], leaving: [] } as const;
+  const { transfer, cutover } = applyChange(stable, request);
+
+  it("includes one replica for each partition that a node gains", () => {
+    const { moved, total, nodes } = countReplicasMoved(transfer, []);
+    const gaining = computeMoves(transfer).flatMap((move) => move.gaining);
+    expect([moved, total]).to.deep.equal([gaining.length, gaining.length]);
+    expect(nodes.map(({ id }) => id)).to.deep.equal([nodeId(3), nodeId(4)]);
+  });
+
+  it("treats a replica with a blocker as not moved, until the cutover", () => {
+    const blockers = computeMoves(transfer)
+      .slice(0, 2)
+      .flatMap(({ partition, gaining }) =>
+        gaining.map((node) => ({ partition, node, actual: 0, required: 2 })),
+      );
+    const { moved, total } = countReplicasMoved(transfer, blockers);
+    expect(total - moved)
+      .to.equal(blockers.length)
+      .and.be.greaterThan(0);
+    const endBlockers = [{ partition: 0, node: undefined, actual: 1, required: 2 }];
+    expect(countReplicasMoved(cutover, endBlockers).moved).to.equal(total);
+  });
+
+  it("is zero in a stable ring", () => {
+    expect(countReplicasMoved(stable, [])).to.deep.equal({ moved: 0, total: 0, nodes: [] });
   });
 });

@@ -1,10 +1,10 @@
 import { expect } from "chai";
-import { HANDOFF } from "../../../../../node/core/repair/hinted-handoff.ts";
-import { WRITE_TIMEOUT_MS } from "../../../../../node/core/storage/timeouts.ts";
+import { countOrphanedHints, HANDOFF } from "../../../../../node/core/repair/hinted-handoff.ts";
 import { partitionOf } from "../../../../../node/core/ring/ring.ts";
 import { READ } from "../../../../../node/core/rpc/replica-endpoints.ts";
+import { WRITE_TIMEOUT_MS } from "../../../../../node/core/storage/timeouts.ts";
 import { valuesOf } from "../../../../support/virtual/cluster-harness.ts";
-import { makeMembers, nodeId, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
+import { makeMembers, makeRing, nodeId } from "../../../../support/virtual/ring-fixtures.ts";
 import { keyNamed } from "../../../../support/virtual/sample-writes.ts";
 import { type Handoff, INTERVAL_MS, startHandoff } from "./handoff-helpers.ts";
 
@@ -341,5 +341,21 @@ describe("HintedHandoff", () => {
     expect(await handoff.sent()).to.have.length(0);
     await handoff.cluster.advance(WRITE_TIMEOUT_MS);
     expect(await handoff.sent()).to.have.length(1);
+  });
+});
+
+
+describe("countOrphanedHints", () => {
+  const hintCounts = new Map([
+    [nodeId(0), 3],
+    [nodeId(9), 4],
+  ]);
+
+  it("counts the hints for nodes that the ring does not list", () => {
+    expect(countOrphanedHints(hintCounts, makeRing({ members: makeMembers(3) }))).to.equal(4);
+  });
+
+  it("counts all hints if there is no ring", () => {
+    expect(countOrphanedHints(hintCounts, undefined)).to.equal(7);
   });
 });

@@ -3,13 +3,7 @@ import fc from "fast-check";
 import { allocate, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
 import type { Priority } from "../../../../../node/core/ports/transport.ts";
-import {
-  FRAME,
-  FrameQueue,
-  type FrameQueueLimits,
-  FrameReader,
-  linkFrame,
-} from "../../../../../node/core/rpc/frames.ts";
+import { FRAME, FrameFifo, FrameQueue, type FrameQueueLimits, FrameReader, linkFrame } from "../../../../../node/core/rpc/frames.ts";
 import { scaled } from "../../../../support/property-defaults.ts";
 import { goldenFiles } from "./golden-files.ts";
 import { RecordingSink } from "./recording-sink.ts";
@@ -301,3 +295,28 @@ function streamOf(messages: readonly (readonly [Priority, Uint8Array])[]): Uint8
   for (let batch = queue.take(); batch.length > 0; batch = queue.take()) chunks.push(...batch);
   return new Uint8Array(Buffer.concat(chunks));
 }
+
+
+describe("FrameFifo", () => {
+  it("behaves like an array with push and shift, at any length", () => {
+    fc.assert(
+      fc.property(fc.array(fc.integer({ min: -3_000, max: 3_000 }), { maxLength: 20 }), (steps) => {
+        const fifo = new FrameFifo<number>();
+        const model: number[] = [];
+        let next = 0;
+        for (const step of steps) {
+          for (let i = 0; i < step; i++) {
+            fifo.push(++next);
+            model.push(next);
+          }
+          let same = true;
+          for (let i = 0; i > step; i--) same &&= fifo.shift() === model.shift();
+          expect(same).to.equal(true);
+          expect(fifo.length).to.equal(model.length);
+          expect(fifo.peek()).to.equal(model[0]);
+        }
+      }),
+      { numRuns: scaled(30) },
+    );
+  });
+});

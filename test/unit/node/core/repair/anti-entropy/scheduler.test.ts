@@ -1,20 +1,14 @@
 import { expect } from "chai";
+import fc from "fast-check";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { ANTI_ENTROPY } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
-import { ExchangeSchedule } from "../../../../../../node/core/repair/anti-entropy/scheduler.ts";
+import { ExchangeSchedule, nextExchangeDelayMs } from "../../../../../../node/core/repair/anti-entropy/scheduler.ts";
 import { FIRST_RING_VERSION, partitionOf } from "../../../../../../node/core/ring/ring.ts";
 import { READ } from "../../../../../../node/core/rpc/replica-endpoints.ts";
 import type { TestNode } from "../../../../../support/virtual/cluster-harness.ts";
 import { nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
 import { keyNamed } from "../../../../../support/virtual/sample-writes.ts";
-import {
-  compareNow,
-  INTERVAL_MS,
-  roots,
-  SCRUB_INTERVAL_MS,
-  startAntiEntropy,
-  startReplicas,
-} from "./exchange-helpers.ts";
+import { compareNow, INTERVAL_MS, roots, SCRUB_INTERVAL_MS, startAntiEntropy, startReplicas } from "./exchange-helpers.ts";
 
 const exchanges = (node: TestNode) => node.eventsOf("anti_entropy_exchange_finished");
 
@@ -360,5 +354,41 @@ describe("exchange schedule", () => {
     expect(schedule.first([a])?.dueMs).to.equal(1_000);
     schedule.recordResult(a, "failed", { monotonicMs: 1_000, jitter });
     expect(schedule.first([a])?.dueMs).to.equal(2_000);
+  });
+});
+
+
+const statuses = fc.constantFrom(
+  "in_sync" as const,
+  "repaired" as const,
+  "failed" as const,
+  "deferred" as const,
+);
+
+describe("the delay between exchanges", () => {
+  it("is one interval ±10% if the replicas are in sync", () => {
+    const next = (jitter: number) =>
+      nextExchangeDelayMs({ status: "in_sync", streak: 9 }, { intervalMs: 60_000, jitter });
+    expect([next(0), next(0.5), Math.round(next(0.999))]).to.deep.equal([54_000, 60_000, 65_988]);
+  });
+
+  it("starts short after a repair or a failure, backs off, and never exceeds 1.5 intervals", () => {
+    const delayAfter = (status: "repaired" | "failed", streak: number) =>
+      nextExchangeDelayMs({ status, streak }, { intervalMs: 60_000, jitter: 0.5 });
+    expect([1, 2, 3, 9].map((n) => delayAfter("failed", n))).to.deep.equal([1_000, 2_000, 4_000, 60_000]);
+    expect([1, 2, 3, 9].map((n) => delayAfter("repaired", n))).to.deep.equal([2_000, 4_000, 8_000, 60_000]);
+    const jitters = fc.double({ min: 0, max: 0.999, noNaN: true });
+    fc.assert(
+      fc.property(
+        statuses,
+        fc.nat(),
+        fc.integer({ min: 100, max: 86_400_000 }),
+        jitters,
+        (status, n, intervalMs, jitter) => {
+          const waitMs = nextExchangeDelayMs({ status, streak: n + 1 }, { intervalMs, jitter });
+          expect(waitMs).to.be.within(0, 1.5 * intervalMs);
+        },
+      ),
+    );
   });
 });

@@ -1,12 +1,14 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
-import { writeOwnersOf, computeRoutes } from "../../../../../../node/core/ring/preference-list.ts";
+import { MAX_ROWS_PER_DROP } from "../../../../../../node/core/ports/node-store.ts";
+import { droppableRows, MIN_ROWS_PER_DROP, nextDropSize } from "../../../../../../node/core/repair/rebalance/cleanup.ts";
+import { computeRoutes, writeOwnersOf } from "../../../../../../node/core/ring/preference-list.ts";
 import { partitionOf, type Ring } from "../../../../../../node/core/ring/ring.ts";
 import type { ClusterHarness, Message, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
-import { join, leave } from "../../reconfig/change-fixtures.ts";
-import { applyChange, mustApplyStep } from "../../reconfig/step-fixtures.ts";
 import { member, nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
 import { keyNamed, writeOf } from "../../../../../support/virtual/sample-writes.ts";
+import { join, leave } from "../../reconfig/change-fixtures.ts";
+import { applyChange, mustApplyStep } from "../../reconfig/step-fixtures.ts";
 import { fill, names, startRebalancing } from "./rebalance-helpers.ts";
 
 const KEYS = names(120);
@@ -291,5 +293,54 @@ describe("misplaced data cleanup", () => {
     await cluster.install(rings.ended);
     await cluster.advance(60_000);
     expect((await cluster.run(departed.core.cache.read(query))).kind).to.equal("not_found");
+  });
+});
+
+
+describe("the number of rows deleted per command", () => {
+  it("grows after a fast command and shrinks after a slow one, within bounds", () => {
+    expect(nextDropSize(32, 5)).to.equal(64);
+    expect(nextDropSize(32, 30)).to.equal(32);
+    expect(nextDropSize(33, 300)).to.equal(16);
+    expect(nextDropSize(MIN_ROWS_PER_DROP, 3_000)).to.equal(MIN_ROWS_PER_DROP);
+    expect(nextDropSize(MAX_ROWS_PER_DROP, 0)).to.equal(MAX_ROWS_PER_DROP);
+  });
+});
+
+
+const row = (n: number) => ({ position: new Uint8Array(16).fill(n), digest: new Uint8Array(16) });
+const page = [row(1), row(2), row(3)];
+const owners = [nodeId(0), nodeId(1), nodeId(2)];
+const sendResult = (...rejected: Uint8Array[]) => ({ rejected, unreadable: [] as Uint8Array[] });
+
+describe("droppableRows", () => {
+  it("returns the entire page if every owner has it", () => {
+    const all = new Map(owners.map((owner) => [owner, sendResult()]));
+    expect(droppableRows(page, owners, all)).to.deep.equal(page);
+  });
+
+  it("returns nothing if an owner has not responded or there are no owners", () => {
+    const two = new Map(owners.slice(1).map((owner) => [owner, sendResult()]));
+    expect(droppableRows(page, owners, two)).to.deep.equal([]);
+    expect(droppableRows(page, [], two)).to.deep.equal([]);
+  });
+
+  it("excludes rows that an owner permanently rejected", () => {
+    const all = new Map(
+      owners.map((owner, i) => [owner, i === 1 ? sendResult(page[1]!.position) : sendResult()]),
+    );
+    expect(droppableRows(page, owners, all)).to.deep.equal([page[0], page[2]]);
+  });
+
+  it("flags rows that could not be read for one of the owners", () => {
+    const unreadable = [page[2]!.position];
+    const all = new Map(
+      owners.map((owner, i) => [owner, i === 1 ? { ...sendResult(), unreadable } : sendResult()]),
+    );
+    expect(droppableRows(page, owners, all)).to.deep.equal([
+      page[0],
+      page[1],
+      { ...page[2]!, isUnreadable: true },
+    ]);
   });
 });
