@@ -7,7 +7,7 @@ import { Redis } from "ioredis";
 import { reservePorts } from "../support/real/free-ports.ts";
 import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { PROPERTY_SEED, scaled } from "../support/property-defaults.ts";
-import { mulberry } from "../unit/node/core/ring/seeded.ts";
+import { SeededRandom } from "../support/seeded-random.ts";
 import { REDIS_CASES } from "../support/api/redis-cases.ts";
 import {
   ABSOLUTE_FROM_MS,
@@ -74,12 +74,12 @@ describe("the Redis listener replies as a real Redis server does", () => {
 
   for (const [workload, templates] of Object.entries(WORKLOADS))
     it(`random commands on ${workload}, sent singly, pipelined or in a transaction to any node`, async () => {
-      const random = mulberry(PROPERTY_SEED);
+      const random = SeededRandom.fromSeed(PROPERTY_SEED);
       const nextCommand = commandGenerator(random, templates);
       for (const client of [real, ours]) await client.call("FLUSHDB");
       const log: string[] = [];
       for (let round = 0; round < scaled(1_000); round++) {
-        const mode = ["single", "pipeline", "MULTI"][Math.floor(random() * 3)]!;
+        const mode = ["single", "pipeline", "MULTI"][random.below(3)]!;
         const commands = Array.from({ length: mode === "single" ? 1 : 4 }, nextCommand);
         const send = mode === "MULTI" ? sendTransaction : sendPipeline;
         const expected = await send(pools.Redis[0]!, commands);
@@ -102,7 +102,7 @@ describe("the Redis listener replies as a real Redis server does", () => {
   // Redis is the control, which shows that the model is right.
   for (const [name, pool] of Object.entries(pools))
     it(`concurrent atomic commands and transactions on one key are linearizable in ${name}`, async () => {
-      const random = mulberry(PROPERTY_SEED);
+      const random = SeededRandom.fromSeed(PROPERTY_SEED);
       for (let round = 0; round < scaled(60); round++) {
         const scripts = pool.map(() =>
           Array.from({ length: 4 }, () => randomAtomicCommands(random, `key-${round}`)),

@@ -1,15 +1,11 @@
 /** Random Redis commands for redis-comparison.test.ts, and a linearizability checker for their histories. */
 
-/** Returns a number in [0, 1). */
-type Random = () => number;
+import type { SeededRandom } from "../support/seeded-random.ts";
+
 export type Words = readonly string[];
 
 /** 2100-01-01. Absolute deadlines are later than this and relative ones earlier, so a reply shows its kind. */
 export const ABSOLUTE_FROM_MS = 4_102_444_800_000;
-
-function pick<T>(random: Random, items: readonly T[]): T {
-  return items[Math.floor(random() * items.length)]!;
-}
 
 const KEYS = ["a", "a", "a", "b", "c"];
 const NUMBERS = ["0", "1", "-7", "41", "9223372036854775807", "-9223372036854775808"];
@@ -92,20 +88,20 @@ export const WORKLOADS = {
 };
 
 /** Returns a generator of commands, valid and invalid, whose replies do not depend on timing. */
-export function commandGenerator(random: Random, templates: readonly string[]): () => Words {
+export function commandGenerator(random: SeededRandom, templates: readonly string[]): () => Words {
   const time = (valid: number): string[] => [
-    random() < 0.85 ? String(valid) : pick(random, ["0", "-1", "-9223372036854775808", ...MALFORMED]),
+    random.unit() < 0.85 ? String(valid) : random.pick(["0", "-1", "-9223372036854775808", ...MALFORMED]),
   ];
   // No two relative TTLs are within an hour of each other, so GT and LT do not depend on when they were set.
   let serial = 0;
   const ttlSeconds = (): number => 3_600 * (((++serial * 7_919) % 100_003) + 1);
-  const deadlineMs = (): number => ABSOLUTE_FROM_MS + 700 * pick(random, [1, 2, 3, 10]);
+  const deadlineMs = (): number => ABSOLUTE_FROM_MS + 700 * random.pick([1, 2, 3, 10]);
   const placeholders: Readonly<Record<string, () => Words>> = {
-    key: () => [pick(random, KEYS)],
-    value: () => [pick(random, random() < 0.8 ? NUMBERS : MALFORMED)],
-    name: () => [pick(random, NAMES)],
+    key: () => [random.pick(KEYS)],
+    value: () => [random.pick(random.unit() < 0.8 ? NUMBERS : MALFORMED)],
+    name: () => [random.pick(NAMES)],
     scanOption: () =>
-      pick(random, [
+      random.pick([
         [],
         [],
         ["MATCH", "[fg7]"],
@@ -115,23 +111,20 @@ export function commandGenerator(random: Random, templates: readonly string[]): 
         ["NOVALUES"],
         ["TYPE", "set"],
       ]),
-    seconds: () => (random() < 0.05 ? ["10000000000000000"] : time(ttlSeconds())),
-    millis: () => (random() < 0.05 ? ["9223372036854775807"] : time(1_000 * ttlSeconds())),
-    atSeconds: () => time(random() < 0.1 ? 1 : Math.floor(deadlineMs() / 1_000)),
-    atMillis: () => time(random() < 0.1 ? 1 : deadlineMs()),
-    condition: () => pick(random, [[], [], ["NX"], ["xx"], ["GT"], ["LT"]]),
-    ifeqOption: () => expand(pick(random, ["GET", "KEEPTTL", "EX seconds", "IFEQ value"])),
+    seconds: () => (random.unit() < 0.05 ? ["10000000000000000"] : time(ttlSeconds())),
+    millis: () => (random.unit() < 0.05 ? ["9223372036854775807"] : time(1_000 * ttlSeconds())),
+    atSeconds: () => time(random.unit() < 0.1 ? 1 : Math.floor(deadlineMs() / 1_000)),
+    atMillis: () => time(random.unit() < 0.1 ? 1 : deadlineMs()),
+    condition: () => random.pick([[], [], ["NX"], ["xx"], ["GT"], ["LT"]]),
+    ifeqOption: () => expand(random.pick(["GET", "KEEPTTL", "EX seconds", "IFEQ value"])),
     option: () =>
       expand(
-        pick(
-          random,
-          "NX,xx,GET,KEEPTTL,PERSIST,EX seconds,px millis,EXAT atSeconds,PXAT atMillis".split(","),
-        ),
+        random.pick("NX,xx,GET,KEEPTTL,PERSIST,EX seconds,px millis,EXAT atSeconds,PXAT atMillis".split(",")),
       ),
   };
   const expand = (template: string): Words =>
     template.split(" ").flatMap((word) => placeholders[word]?.() ?? word);
-  return () => expand(pick(random, templates));
+  return () => expand(random.pick(templates));
 }
 
 /** The state of one key. Undefined if it does not exist. */
@@ -144,9 +137,9 @@ interface ModelCommand {
 }
 
 /** Returns one atomic command, or the commands of a transaction. */
-export function randomAtomicCommands(random: Random, key: string): readonly ModelCommand[] {
-  const value = 100 * Math.floor(random() * 1_000);
-  const deadlineMs = ABSOLUTE_FROM_MS + Math.floor(random() * 1_000);
+export function randomAtomicCommands(random: SeededRandom, key: string): readonly ModelCommand[] {
+  const value = 100 * random.below(1_000);
+  const deadlineMs = ABSOLUTE_FROM_MS + random.below(1_000);
   const persistent = { value, deadlineMs: Infinity };
   const command = (line: string, apply: ModelCommand["apply"]): ModelCommand => ({
     words: line.split(" "),
@@ -183,11 +176,11 @@ export function randomAtomicCommands(random: Random, key: string): readonly Mode
     expire("GT", (oldMs) => deadlineMs > oldMs),
     expire("LT", (oldMs) => deadlineMs < oldMs),
   ];
-  if (random() < 0.7) return [pick(random, writes)];
+  if (random.unit() < 0.7) return [random.pick(writes)];
   return [
     command(`GET ${key}`, (state) => [state?.value ?? null, state]),
-    pick(random, [...writes, command(`SET ${key} ${value}`, () => ["OK", persistent])]),
-    pick(random, writes),
+    random.pick([...writes, command(`SET ${key} ${value}`, () => ["OK", persistent])]),
+    random.pick(writes),
     command(`PEXPIRETIME ${key}`, (state) => [
       !state ? -2 : state.deadlineMs < Infinity ? state.deadlineMs : -1,
       state,

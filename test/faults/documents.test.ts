@@ -6,7 +6,7 @@ import { DynamoClient, DynamoError, type DocumentOperation } from "../../client/
 import { waitForConvergence } from "../support/real/convergence.ts";
 import { FaultCluster } from "../support/real/fault-cluster.ts";
 import { between } from "../support/real/packet-filter.ts";
-import { SeededRandom } from "./harness/seeded-random.ts";
+import { SeededRandom } from "../support/seeded-random.ts";
 import { countStoredRows } from "../support/real/stored-rows.ts";
 
 const KEYS = Array.from({ length: 100 }, (_, i) => `cart-${i}`);
@@ -25,8 +25,8 @@ const ENV = {
 describe("faults: documents on five nodes", function () {
   this.timeout(1_500_000);
   const cluster = new FaultCluster({ members: 5, unjoined: 0 });
-  const random = new SeededRandom(1);
-  const below = (limit: number): number => Math.floor(random.next() * limit);
+  const random = SeededRandom.fromSeed(1);
+  const below = (limit: number): number => random.below(limit);
   /** One for each node, so that requests keep reaching both sides of a network partition. */
   const clients = cluster.nodes.map(
     ({ client }) => new DynamoClient({ endpoints: [client], retries: 0, timeoutMs: 1_500 }),

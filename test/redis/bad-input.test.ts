@@ -11,7 +11,7 @@ import { encodeCommand } from "../support/api/redis-harness.ts";
 import { BalancedCluster } from "./harness/balanced-cluster.ts";
 import { report, sized } from "./harness/run-size.ts";
 import { PROPERTY_SEED } from "../support/property-defaults.ts";
-import { mulberry } from "../unit/node/core/ring/seeded.ts";
+import { SeededRandom } from "../support/seeded-random.ts";
 
 const SECONDS = sized(30, 600);
 const COMMANDS = REDIS_CASES.flatMap(({ commands }) => commands);
@@ -25,21 +25,19 @@ const EDGE_CASE_ARGUMENTS = [
   "\r\n",
   "*a".repeat(600),
 ];
-const random = mulberry(PROPERTY_SEED);
-const randomInt = (bound: number): number => Math.floor(random() * bound);
-const pick = <T>(items: readonly T[]): T => items[randomInt(items.length)]!;
+const random = SeededRandom.fromSeed(PROPERTY_SEED);
 
 function fuzzCommands(): Buffer {
-  const mutate = (word: string): string => (randomInt(5) === 0 ? pick(EDGE_CASE_ARGUMENTS) : word);
-  return Buffer.concat(Array.from({ length: 5 }, () => encodeCommand(pick(COMMANDS).map(mutate))));
+  const mutate = (word: string): string => (random.below(5) === 0 ? random.pick(EDGE_CASE_ARGUMENTS) : word);
+  return Buffer.concat(Array.from({ length: 5 }, () => encodeCommand(random.pick(COMMANDS).map(mutate))));
 }
 
 const MALFORMED: readonly (() => Uint8Array | string)[] = [
   fuzzCommands,
-  () => fuzzCommands().map((byte) => (randomInt(40) === 0 ? randomInt(256) : byte)),
-  () => fuzzCommands().subarray(0, randomInt(100)),
-  () => Uint8Array.from({ length: 1 + randomInt(2_000) }, () => randomInt(256)),
-  () => `*${pick(EDGE_CASE_ARGUMENTS)}\r\n$${pick(EDGE_CASE_ARGUMENTS)}\r\n`,
+  () => fuzzCommands().map((byte) => (random.below(40) === 0 ? random.below(256) : byte)),
+  () => fuzzCommands().subarray(0, random.below(100)),
+  () => Uint8Array.from({ length: 1 + random.below(2_000) }, () => random.below(256)),
+  () => `*${random.pick(EDGE_CASE_ARGUMENTS)}\r\n$${random.pick(EDGE_CASE_ARGUMENTS)}\r\n`,
 ];
 
 /** Never-ending inputs, each as a prefix and a chunk that is repeated. */
@@ -114,7 +112,7 @@ describe("redis: bad input", () => {
     let next = 0;
     const loops = [
       runValidClient,
-      () => send(pick(MALFORMED)(), "", 1),
+      () => send(random.pick(MALFORMED)(), "", 1),
       () => send(...ENDLESS[next++ % ENDLESS.length]!, 110),
     ];
     await Promise.all(

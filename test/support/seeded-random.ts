@@ -1,5 +1,5 @@
 /**
- * The source of all randomness in a simulation. A stream is identified by the seed and a path of labels
+ * The source of all randomness in a simulation or a model. A stream is identified by the seed and a path of labels
  * ("network", a, b, 17), which are hashed into the state of a xoshiro128** generator. Forking does not
  * consume numbers from the parent, so the n-th message on a link behaves the same regardless of what happens
  * elsewhere. Removing one operation therefore leaves the rest unchanged, which makes shrinking possible.
@@ -63,6 +63,11 @@ export class SeededRandom {
   skewed(low: number, high: number): number {
     const u = this.unit();
     return low + u * u * u * (high - low);
+  }
+
+  /** Each order of magnitude in [low, high) is equally likely, so short durations are common but long ones still occur. */
+  logUniform(low: number, high: number): number {
+    return low * (high / low) ** this.unit();
   }
 
   chance(probability: number): boolean {

@@ -10,7 +10,7 @@ import { runMixed } from "./mixed-run.ts";
 import { quantileMs } from "../../support/load/operation-log.ts";
 import { writeReliabilityPage } from "../../../docs/reliability-page.ts";
 import { ResultsFile, type StoredResult, totals, writeFaultSummary } from "./results.ts";
-import { SeededRandom } from "./seeded-random.ts";
+import { SeededRandom } from "../../support/seeded-random.ts";
 
 const HELP = `usage: node test/faults/harness/main.ts [--hours 1] [--scenarios REGEXP | --mixed] [--seed N] [--fresh] [--page-only] [--output json]
 
@@ -112,7 +112,7 @@ async function main(args: readonly string[]): Promise<void> {
 
 /** Runs the scenarios until the time is up, reshuffled for each round. Returns the number of failed runs. */
 async function runFor(options: Options, file: ResultsFile): Promise<number> {
-  const random = new SeededRandom(options.seed);
+  const random = SeededRandom.fromSeed(options.seed);
   const scenarios = allScenarios.filter((scenario) => options.scenarios.test(scenarioName(scenario)));
   const deadlineMs = performance.now() + options.hours * HOUR_MS;
   // Read once, because all runs use the build from before the first one.
@@ -154,7 +154,7 @@ async function runMixedOnce(options: Options, file: ResultsFile): Promise<number
   const result = await runMixed({
     durationMs: options.hours * HOUR_MS,
     signal: stopSignal(),
-    random: new SeededRandom(options.seed),
+    random: SeededRandom.fromSeed(options.seed),
     progress: (line) => print(options, line),
   });
   file.append({ ...result, commit });
@@ -199,7 +199,7 @@ async function runOne(
   { scenario, random, commit }: { scenario: Scenario; random: SeededRandom; commit: string },
 ): Promise<StoredResult> {
   const defaultRangeMs = scenario.changes ? CHANGES_DURATION_MS : DURATION_MS;
-  const faultMs = Math.round(random.between(...(scenario.fault.durationMs ?? defaultRangeMs)));
+  const faultMs = Math.round(random.logUniform(...(scenario.fault.durationMs ?? defaultRangeMs)));
   const cluster = await pool.acquire(scenario);
   const maxConvergeMs = scenario.changes ? MAX_CHANGES_CONVERGE_MS : MAX_CONVERGE_MS;
   return { ...(await runScenario(cluster, scenario, { faultMs, maxConvergeMs })), commit };

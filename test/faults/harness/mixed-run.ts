@@ -23,7 +23,7 @@ import {
 import type { Fault } from "./fault.ts";
 import { FeatureLoad } from "./feature-load.ts";
 import { RingChangeLoad } from "../../support/load/ring-change-load.ts";
-import type { SeededRandom } from "./seeded-random.ts";
+import type { SeededRandom } from "../../support/seeded-random.ts";
 import { BUCKET, BUCKETS } from "../../support/load/workloads/features.ts";
 import { eventually } from "../../support/until.ts";
 
@@ -153,7 +153,7 @@ class MixedRun {
       }
       if (queue.length === 0) queue.push(...random.shuffled(FAULTS));
       const fault = queue.pop()!;
-      await this.#inject(fault, Math.round(random.between(...(fault.durationMs ?? FAULT_MS))));
+      await this.#inject(fault, Math.round(random.logUniform(...(fault.durationMs ?? FAULT_MS))));
       sinceGc += 1;
       // The scrub must find flipped bits before another replica is damaged, or the data is legitimately lost.
       const isLatent = fault.name.startsWith("bit rot");

@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import type { AdminRing } from "../../../common/api/admin.ts";
 import { pickRandomChange, MIN_MEMBERS } from "../../support/load/ring-change-load.ts";
-import { SeededRandom } from "./seeded-random.ts";
+import { SeededRandom } from "../../support/seeded-random.ts";
 import { RingChangeTracker } from "../../support/load/ring-change-tracker.ts";
 
 type Members = Readonly<Record<string, "active" | "joining" | "leaving">>;
@@ -58,13 +58,13 @@ describe("cluster: the ring change tracker", () => {
 
 describe("cluster: random ring changes", () => {
   it("cover every type and size, and never leave too few members or list a node twice", () => {
-    const random = new SeededRandom(1);
+    const random = SeededRandom.fromSeed(1);
     const ids = ["a", "b", "c", "d", "e", "f", "g"];
     const kinds = new Set<string>();
     for (let i = 0; i < 500; i++) {
       const size = MIN_MEMBERS + (i % 4);
       const members = ids.slice(0, size).map((id) => ({ id, name: id, zone: "", state: "active" }));
-      const { type, joining, leaving } = pickRandomChange({ members }, ids, () => random.next())!;
+      const { type, joining, leaving } = pickRandomChange({ members }, ids, () => random.unit())!;
       kinds.add(`${type} ${joining.length} ${leaving.length}`);
       expect(size + joining.length - leaving.length).to.be.at.least(MIN_MEMBERS);
       expect(joining.every((id) => ids.indexOf(id) >= size)).to.equal(true);

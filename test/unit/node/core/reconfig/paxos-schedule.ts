@@ -1,5 +1,5 @@
 import { compareRings, type RingWithDigest } from "../../../../../node/core/ring/ring.ts";
-import { mulberry } from "../ring/seeded.ts";
+import { SeededRandom } from "../../../../support/seeded-random.ts";
 import { PaxosCluster, type PaxosNode, canDecide, type Paxos } from "./paxos-cluster.ts";
 
 /**
@@ -24,11 +24,11 @@ const EVENTS = 400;
 const QUIET_EVENTS = 3_000;
 
 export function runSchedule(seed: number, paxos: Paxos): RunReport {
-  const random = mulberry(seed);
-  const below = (count: number): number => Math.floor(random() * count);
+  const random = SeededRandom.fromSeed(seed);
+  const below = (count: number): number => random.below(count);
   const cluster = new PaxosCluster(paxos, 3 + below(3));
   // The weights of the event kinds vary between runs, because no single mix reaches every state.
-  const randomWeight = (base: number): number => base * (0.05 + random());
+  const randomWeight = (base: number): number => base * (0.05 + random.unit());
   const weights = {
     deliver: randomWeight(30),
     lose: randomWeight(2),
@@ -39,8 +39,8 @@ export function runSchedule(seed: number, paxos: Paxos): RunReport {
     gossip: randomWeight(2),
     crash: randomWeight(0.5),
     start: randomWeight(4),
-    loseStore: random() < 0.5 ? randomWeight(0.3) : 0,
-    recover: random() < 0.2 ? 0.3 : 0,
+    loseStore: random.unit() < 0.5 ? randomWeight(0.3) : 0,
+    recover: random.unit() < 0.2 ? 0.3 : 0,
   };
   const anyNode = (): PaxosNode => cluster.nodes[below(cluster.nodes.length)]!;
   let recovered = false;
@@ -49,21 +49,22 @@ export function runSchedule(seed: number, paxos: Paxos): RunReport {
     lose: () => hasMessages() && void cluster.inFlight.splice(below(cluster.inFlight.length), 1),
     duplicate: () => hasMessages() && cluster.deliver(below(cluster.inFlight.length), { duplicate: true }),
     save: () => cluster.save(anyNode()),
-    propose: () => cluster.propose(anyNode(), random()),
+    propose: () => cluster.propose(anyNode(), random.unit()),
     retry: () => cluster.retry(anyNode()),
     gossip: () => cluster.gossip(anyNode(), anyNode()),
-    crash: () => anyNode().crash(random() < 0.5),
+    crash: () => anyNode().crash(random.unit() < 0.5),
     start: () => void (anyNode().isUp = true),
     loseStore: () => anyNode().loseStore(),
     recover: () => {
-      if (!recovered) recovered = cluster.recover(cluster.nodes.filter(({ isUp }) => isUp && random() < 0.3));
+      if (!recovered)
+        recovered = cluster.recover(cluster.nodes.filter(({ isUp }) => isUp && random.unit() < 0.3));
     },
   };
   const hasMessages = (): boolean => cluster.inFlight.length > 0;
   const kinds = Object.entries(weights);
   const total = kinds.reduce((sum, [, weight]) => sum + weight, 0);
   for (let i = 0; i < EVENTS && cluster.violation === undefined; i++) {
-    let roll = random() * total;
+    let roll = random.unit() * total;
     const [kind] = kinds.find(([, weight]) => (roll -= weight) < 0) ?? ["deliver"];
     events[kind as keyof typeof weights]();
   }
@@ -74,7 +75,7 @@ export function runSchedule(seed: number, paxos: Paxos): RunReport {
 /**
  * Stops all faults and lets one node at a time propose. Returns undefined if too few nodes remain to decide.
  */
-function runWithoutFaults(cluster: PaxosCluster, random: () => number): boolean | undefined {
+function runWithoutFaults(cluster: PaxosCluster, random: SeededRandom): boolean | undefined {
   for (const node of cluster.nodes) node.isUp = true;
   for (const from of cluster.nodes) for (const to of cluster.nodes) cluster.gossip(from, to);
   settle(cluster);
@@ -93,7 +94,7 @@ function runWithoutFaults(cluster: PaxosCluster, random: () => number): boolean 
   // Some random choices cannot be proposed. For example, the only member cannot leave.
   for (let round = 0; round < 40; round++) {
     for (const node of cluster.nodes) {
-      cluster.propose(node, random());
+      cluster.propose(node, random.unit());
       for (let attempt = 0; attempt < 4; attempt++) {
         settle(cluster);
         cluster.retry(node);

@@ -11,7 +11,7 @@ import { fence, isAdmitted, type Ring } from "../../../../../node/core/ring/ring
 import { join, leave, replace } from "../reconfig/change-fixtures.ts";
 import { makeBeginStep, mustApplyStep } from "../reconfig/step-fixtures.ts";
 import { member, makeMembers, makeRing, ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";
-import { mulberry } from "./seeded.ts";
+import { SeededRandom } from "../../../../support/seeded-random.ts";
 
 /**
  * Models the quorums of one partition during a ring change:
@@ -76,7 +76,7 @@ export function runChange(
 }
 
 class ChangeRun {
-  readonly #random: () => number;
+  readonly #random: SeededRandom;
   readonly #rules: ChangeRules;
   readonly #rings: Ring[];
   readonly #moves: readonly PartitionMove[];
@@ -94,11 +94,11 @@ class ChangeRun {
   #missed: string | undefined;
 
   constructor(seed: number, rules: ChangeRules) {
-    this.#random = mulberry(seed);
+    this.#random = SeededRandom.fromSeed(seed);
     this.#rules = rules;
     this.#losesStores = seed % 4 === 1;
-    this.#weights = [1, 1, 8, 1, 2, 1].map((weight) => weight * (0.05 + this.#random() ** 2));
-    this.#staleBias = this.#random();
+    this.#weights = [1, 1, 8, 1, 2, 1].map((weight) => weight * (0.05 + this.#random.unit() ** 2));
+    this.#staleBias = this.#random.unit();
     const members = makeMembers(4);
     const stable = makeRing({ members, partitions: 8 });
     const requests = [
@@ -127,13 +127,13 @@ class ChangeRun {
 
   #step(): void {
     if (this.#losesStores) {
-      const roll = this.#random();
+      const roll = this.#random.unit();
       if (roll < 0.01) return this.#loseStore();
       if (roll < 0.02) return this.#admit();
       if (roll < 0.025) return this.#heal();
     }
     const [write, read, deliver, install, sync] = this.#weights as [number, number, number, number, number];
-    let roll = this.#random() * this.#weights.reduce((sum, weight) => sum + weight, 0);
+    let roll = this.#random.unit() * this.#weights.reduce((sum, weight) => sum + weight, 0);
     if ((roll -= write) < 0) this.#begin(this.#written++);
     else if ((roll -= read) < 0) this.#begin(undefined);
     else if ((roll -= deliver) < 0) this.#deliver();
@@ -156,13 +156,13 @@ class ChangeRun {
     };
     const targets =
       write === undefined ? routes.read.owners : new Set(routes.writeSets.flatMap(({ owners }) => owners));
-    for (const to of targets) if (this.#random() < 0.85) this.#messages.push({ to, operation });
+    for (const to of targets) if (this.#random.unit() < 0.85) this.#messages.push({ to, operation });
   }
 
   /** Returns a random node's epoch. Some runs are biased toward the lowest one. */
   #someEpoch(): number {
     const epochs = this.#latest.members.map(({ id }) => this.#replicas.get(id)!.epoch);
-    return this.#random() < this.#staleBias ? Math.min(...epochs) : epochs[this.#below(epochs.length)]!;
+    return this.#random.unit() < this.#staleBias ? Math.min(...epochs) : epochs[this.#below(epochs.length)]!;
   }
 
   #deliver(): void {
@@ -254,7 +254,7 @@ class ChangeRun {
       });
       if (blockers.length === 0)
         this.#rings.push(mustApplyStep(ring, { kind: "cutover", changeId: change.changeId }));
-      else if (this.#random() < 0.02)
+      else if (this.#random.unit() < 0.02)
         this.#rings.push(mustApplyStep(ring, { kind: "cancel", changeId: change.changeId }));
     } else if (change?.phase === "cutover") {
       const blockers = this.#rules.endBlockers(this.#moves, {
@@ -285,6 +285,6 @@ class ChangeRun {
   }
 
   #below(count: number): number {
-    return Math.floor(this.#random() * count);
+    return this.#random.below(count);
   }
 }

@@ -15,7 +15,7 @@ import {
   emptyVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
-import { mulberry } from "../ring/seeded.ts";
+import { SeededRandom } from "../../../../support/seeded-random.ts";
 
 /**
  * A model of expiry for one key on four replicas with slightly skewed clocks. A schedule mixes puts and
@@ -76,7 +76,7 @@ export function runExpiry(
 }
 
 class ExpiryRun {
-  readonly #random: () => number;
+  readonly #random: SeededRandom;
   readonly #rules: ExpiryRules;
   readonly #replicas: KeyRecord[] = Array.from({ length: REPLICAS }, () => absent);
   readonly #skewMs: readonly number[];
@@ -86,14 +86,14 @@ class ExpiryRun {
   #nowMs = 1_000;
 
   constructor(seed: number, rules: ExpiryRules) {
-    this.#random = mulberry(seed);
+    this.#random = SeededRandom.fromSeed(seed);
     this.#rules = rules;
-    this.#skewMs = this.#replicas.map(() => (this.#random() * 2 - 1) * SKEW_MS);
+    this.#skewMs = this.#replicas.map(() => (this.#random.unit() * 2 - 1) * SKEW_MS);
   }
 
   run(): ReturnType<typeof runExpiry> {
     for (let step = 0; step < STEPS; step++) {
-      this.#nowMs += this.#random() * 4 + (this.#random() < 0.1 ? this.#random() * 40 : 0);
+      this.#nowMs += this.#random.unit() * 4 + (this.#random.unit() < 0.1 ? this.#random.unit() * 40 : 0);
       this.#step(this.#below(REPLICAS));
       const violation = this.#findViolation();
       if (violation !== undefined) return violation;
@@ -104,7 +104,7 @@ class ExpiryRun {
 
   #step(at: number): void {
     const client = this.#clients[this.#below(3)]!;
-    const roll = this.#random();
+    const roll = this.#random.unit();
     if (roll < 0.2) this.#get(client, at);
     else if (roll < 0.5) this.#put(client, at);
     else if (roll < 0.62) this.#renew(at);
@@ -126,20 +126,20 @@ class ExpiryRun {
 
   #get(client: Client, at: number): void {
     const local = this.#replicas[at]!;
-    const result = this.#random() < 0.5 ? local : merge(local, this.#replicas[this.#below(REPLICAS)]!);
+    const result = this.#random.unit() < 0.5 ? local : merge(local, this.#replicas[this.#below(REPLICAS)]!);
     client.seen = result.vectorClock;
     client.seenUntilMs = this.#rules.recordVisibleUntil(result);
     client.seenWrites = new Set(result.siblings.map(({ dot }) => dot.actor));
   }
 
   #put(client: Client, at: number): void {
-    const { seen, seenUntilMs, seenWrites } = this.#random() < 0.8 ? client : newClient();
-    const tombstone = this.#random() < 0.2;
+    const { seen, seenUntilMs, seenWrites } = this.#random.unit() < 0.8 ? client : newClient();
+    const tombstone = this.#random.unit() < 0.2;
     if (tombstone && seenWrites.size === 0) return;
     const clockMs = this.#clockOf(at);
-    const expiresAtMs = clockMs + 2 + this.#random() * 30;
-    const renewableUntilMs = this.#random() < 0.5 ? 0 : expiresAtMs + this.#random() * 40;
-    const expires = !tombstone && this.#random() < 0.75;
+    const expiresAtMs = clockMs + 2 + this.#random.unit() * 30;
+    const renewableUntilMs = this.#random.unit() < 0.5 ? 0 : expiresAtMs + this.#random.unit() * 40;
+    const expires = !tombstone && this.#random.unit() < 0.75;
     const actor = `${(this.#writes.size + 1).toString(16).padStart(16, "0")}#1` as ActorId;
     const dot = { actor, n: 1 };
     const value = {
@@ -166,7 +166,7 @@ class ExpiryRun {
 
   #renew(at: number): void {
     const clockMs = this.#clockOf(at);
-    const after = renewRecord(this.#replicas[at]!, clockMs, clockMs + 5 + this.#random() * 25);
+    const after = renewRecord(this.#replicas[at]!, clockMs, clockMs + 5 + this.#random.unit() * 25);
     this.#replicas[at] = after;
     for (const { dot, lifetime } of after.siblings) {
       const write = this.#writes.get(dot.actor)!;
@@ -218,7 +218,7 @@ class ExpiryRun {
   }
 
   #below(count: number): number {
-    return Math.floor(this.#random() * count);
+    return this.#random.below(count);
   }
 }
 

@@ -4,6 +4,7 @@ import type { VectorClock, Dot } from "../../../../../node/core/version/vector-c
 import { scaled } from "../../../../support/property-defaults.ts";
 import { fixedIdentity, identityPerStart } from "./schedule-replica.ts";
 import { type Rules, Schedule, productionRules, type Step } from "./schedule.ts";
+import { SeededRandom } from "../../../../support/seeded-random.ts";
 
 // Tests the rules of docs/contributing/decisions/0001 by running random schedules on five replicas, with
 // the production rules and with plausible but incorrect ones. The seeds are fixed, so the figures are
@@ -82,18 +83,18 @@ function tryRun(schedule: Schedule, steps: readonly Step[]): boolean {
 
 /** Every rule gets the same schedule for the same seed and faults. */
 function randomSteps(seed: number, faults: readonly Fault[]): Step[] {
-  const random = mulberry32(seed);
-  const below = (bound: number) => Math.floor(random() * bound);
-  const someReplicas = () => Array.from({ length: REPLICAS }, (_, i) => i).filter(() => random() < 0.4);
+  const random = SeededRandom.fromSeed(seed);
+  const below = (bound: number) => random.below(bound);
+  const someReplicas = () => Array.from({ length: REPLICAS }, (_, i) => i).filter(() => random.unit() < 0.4);
   const fault = (kind: Fault): Step => {
     const replica = below(REPLICAS);
     if (kind === "restartOnSnapshot")
-      return { kind, replica, of: random() < 0.8 ? replica : below(REPLICAS) };
+      return { kind, replica, of: random.unit() < 0.8 ? replica : below(REPLICAS) };
     if (kind === "failCommit") return { kind, replica, client: below(CLIENTS), deliverTo: someReplicas() };
     return { kind, replica };
   };
   return Array.from({ length: STEPS }, (): Step => {
-    const kind = random();
+    const kind = random.unit();
     const client = below(CLIENTS);
     if (faults.length > 0 && kind < 0.15) return fault(faults[below(faults.length)]!);
     if (kind < 0.35) return { kind: "get", client, replicas: someReplicas() };
@@ -104,20 +105,10 @@ function randomSteps(seed: number, faults: readonly Fault[]): Step[] {
       client,
       replica,
       deliverTo: someReplicas(),
-      blind: random() < 0.2,
-      acknowledged: random() < 0.9,
+      blind: random.unit() < 0.2,
+      acknowledged: random.unit() < 0.9,
     };
   });
-}
-
-function mulberry32(seed: number): () => number {
-  let state = seed;
-  return () => {
-    state = (state + 0x6d2b79f5) | 0;
-    let mixed = Math.imul(state ^ (state >>> 15), 1 | state);
-    mixed = (mixed + Math.imul(mixed ^ (mixed >>> 7), 61 | mixed)) ^ mixed;
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
-  };
 }
 
 describe(`lost writes in ${SCHEDULES} schedules of ${STEPS} steps on ${REPLICAS} replicas`, () => {

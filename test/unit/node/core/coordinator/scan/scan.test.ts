@@ -20,7 +20,7 @@ import { merge } from "../../../../../../node/core/version/record.ts";
 import { ActorAllocator } from "../../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../../support/property-defaults.ts";
 import { makeMembers } from "../../../../../support/virtual/ring-fixtures.ts";
-import { mulberry } from "../../ring/seeded.ts";
+import { SeededRandom } from "../../../../../support/seeded-random.ts";
 import { MemoryDatabase } from "../../storage/memory-database.ts";
 import { keyNamed, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import {
@@ -239,8 +239,8 @@ interface Rules {
 }
 
 function isScanCorrect(seed: number, rules: Rules): boolean {
-  const random = mulberry(seed);
-  const below = (n: number): number => Math.floor(random() * n);
+  const random = SeededRandom.fromSeed(seed);
+  const below = (n: number): number => random.below(n);
   const pickOwners = (count: number): number[] => {
     const remaining = [...OWNERS];
     return Array.from({ length: count }, () => remaining.splice(below(remaining.length), 1)[0]!);
@@ -249,9 +249,9 @@ function isScanCorrect(seed: number, rules: Rules): boolean {
   const latest = new Map<number, Write>();
   for (let version = 1; version <= 40; version++) {
     const key = below(KEYS);
-    const write = { version, isLive: random() < 0.6 };
+    const write = { version, isLive: random.unit() < 0.6 };
     latest.set(key, write);
-    for (const owner of pickOwners(random() < 0.4 ? 2 : 3)) stored[owner]!.set(key, write);
+    for (const owner of pickOwners(random.unit() < 0.4 ? 2 : 3)) stored[owner]!.set(key, write);
   }
   const get = (key: number): Write | undefined =>
     pickOwners(R)
