@@ -54,7 +54,15 @@ const percent = (part: number, whole: number, digits = 0): string =>
 export const formatRecovery = ({ recoverySeconds: seconds }: Run): string =>
   seconds === undefined ? "" : seconds === null ? "too slow" : `${seconds} s`;
 
-const HEADINGS = ["Scenario", "Capacity/s", "Offered/s", "Goodput/s", "Goodput ÷ capacity", "Recovery time"];
+const HEADINGS = [
+  "Scenario",
+  "Capacity/s",
+  "Offered/s",
+  "Goodput/s",
+  "Goodput ÷ capacity",
+  "Recovery time",
+  "Other clients not served",
+];
 
 const cellsOf = (run: Run): string[] => [
   run.title,
@@ -63,6 +71,7 @@ const cellsOf = (run: Run): string[] => [
   formatInteger(run.goodput),
   run.capacity === undefined ? "" : percent(run.goodput, run.capacity),
   formatRecovery(run),
+  run.bystander ? percent(run.bystander.rejected + run.bystander.failed, run.bystander.requests) : "",
 ];
 
 export const describeConditions = ({ date, machine, version }: OverloadResults): string =>
@@ -92,11 +101,10 @@ export function overloadReport(results: OverloadResults): string {
     percent(run.rejected, run.requests, 1),
     percent(run.failed, run.requests, 1),
     formatInteger(run.p99Ms),
-    run.bystander ? percent(run.bystander.rejected + run.bystander.failed, run.bystander.requests, 1) : "",
     run.bystander ? formatInteger(run.bystander.p99Ms) : "",
     formatInteger(run.sendLagP99Ms),
   ]);
-  const headings = ["Rejected", "Failed", "p99 ms", "Bystander: not served", "p99 ms", "Send lag, p99 ms"];
+  const headings = ["Rejected", "Failed", "p99 ms", "Other clients, p99 ms", "Send lag, p99 ms"];
   return [
     markdownTable([...HEADINGS, ...headings], rows, 1),
     "",
