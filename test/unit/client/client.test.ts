@@ -1,9 +1,17 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
-import { DynamoClient, type DynamoClientOptions, type DynamoError, NO_CHANGE } from "../../../client/client.ts";
+import { DynamoClient, type DynamoClientOptions, NO_CHANGE } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import type { Untyped } from "../../../client/options.ts";
-import { errorResponse, noValue, oneValue, type Script, ScriptedServer, severalValues, written } from "../../support/clients/scripted-server.ts";
+import {
+  errorResponse,
+  noValue,
+  oneValue,
+  type Script,
+  ScriptedServer,
+  severalValues,
+  written,
+} from "../../support/clients/scripted-server.ts";
 
 const servers: ScriptedServer[] = [];
 const clients: DynamoClient[] = [];
@@ -452,7 +460,6 @@ describe("DynamoClient", () => {
     expect(server.requests).to.have.length(1);
   });
 });
-
 
 describe("DynamoClient: an argument that is undefined or empty by mistake", () => {
   const missing = undefined as never;

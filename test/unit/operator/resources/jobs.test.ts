@@ -135,9 +135,8 @@ describe("operator: the backup CronJob", () => {
   });
 });
 
-
 const s3 = { bucket: "b", prefix: "p", region: "eu", secretName: "keys" };
-const backup = {
+const backupToS3 = {
   schedule: "0 3 * * *",
   retentionCount: 7,
   destination: { s3 },
@@ -169,7 +168,7 @@ describe("operator: the restore Job", () => {
   });
 
   it("defaults to the cluster's backup location and credentials", () => {
-    const { args, container, pod } = buildJob({}, { backup });
+    const { args, container, pod } = buildJob({}, { backup: backupToS3 });
     expect(args).to.equal(
       "restore --from s3://b/p --output json --before=2026-01-01T03:00:00Z --no-bucket-settings",
     );

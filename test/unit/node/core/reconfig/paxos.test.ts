@@ -1,11 +1,29 @@
 import { expect } from "chai";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { type Acceptance, type AcceptorState, allocateBallot, applyDecided, baseRingOf, type EpochBallot, handlePaxosRequest, MAX_ATTEMPTS, type PaxosMessage, type PaxosResponse, Proposal } from "../../../../../node/core/reconfig/paxos.ts";
+import {
+  type Acceptance,
+  type AcceptorState,
+  allocateBallot,
+  applyDecided,
+  baseRingOf,
+  type EpochBallot,
+  handlePaxosRequest,
+  MAX_ATTEMPTS,
+  type PaxosMessage,
+  type PaxosResponse,
+  Proposal,
+} from "../../../../../node/core/reconfig/paxos.ts";
 import type { Step } from "../../../../../node/core/reconfig/transitions.ts";
 import { ringDigest } from "../../../../../node/core/ring/document.ts";
 import type { Ring, RingWithDigest } from "../../../../../node/core/ring/ring.ts";
-import { makeMembers, makeRing, member, nodeId, ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";
+import {
+  makeMembers,
+  makeRing,
+  member,
+  nodeId,
+  ringStoreId,
+} from "../../../../support/virtual/ring-fixtures.ts";
 import { join, leave } from "./change-fixtures.ts";
 import { applyChange, makeBeginStep, mustApplyStep } from "./step-fixtures.ts";
 
@@ -153,13 +171,11 @@ describe("Paxos acceptor", () => {
   });
 });
 
-
-const withDigest = (ring: Ring): RingWithDigest => ({ ring, digest: ringDigest(ring, md5Digester) });
 const active = withDigest(makeRing({ members: makeMembers(5), partitions: 8 }));
 const wantedBy = (n: number): RingWithDigest =>
   withDigest(applyChange(makeRing({ members: makeMembers(5), partitions: 8 }), join(member(n))).transfer);
 const [mine, theirs, third] = [wantedBy(5), wantedBy(6), wantedBy(7)];
-const [self, b, c, d] = [nodeId(0), nodeId(1), nodeId(2), nodeId(3)];
+const [b, c, d] = [nodeId(1), nodeId(2), nodeId(3)];
 const base = baseRingOf(active);
 const acceptor: AcceptorState = {
   active,
