@@ -1,9 +1,21 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
-import { ChangeSubmissions, checkSubmission, findAutomaticStep, proposerTurn, type ReportedNode } from "../../../../../node/core/reconfig/changes.ts";
+import {
+  ChangeSubmissions,
+  checkSubmission,
+  findAutomaticStep,
+  proposerTurn,
+  type ReportedNode,
+} from "../../../../../node/core/reconfig/changes.ts";
 import type { ServingRing } from "../../../../../node/core/reconfig/ring-state.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
-import { makeMembers, makeRing, member, nodeId, ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";
+import {
+  makeMembers,
+  makeRing,
+  member,
+  nodeId,
+  ringStoreId,
+} from "../../../../support/virtual/ring-fixtures.ts";
 import { join, leave } from "./change-fixtures.ts";
 import { applyChange } from "./step-fixtures.ts";
 
@@ -106,7 +118,6 @@ describe("automatic reconfiguration", () => {
   });
 });
 
-
 describe("a joining node that has not reported its ring store yet", () => {
   it("is reported as starting, without advice to delete a file", async () => {
     const ring = makeRing({ members: makeMembers(3), partitions: 64 });
@@ -126,12 +137,12 @@ describe("a joining node that has not reported its ring store yet", () => {
 });
 
 describe("change submission", () => {
-  const stable = makeRing({ members: makeMembers(4), partitions: 64 });
-  const { transfer, cutover, ended } = applyChange(stable, join(member(4)));
-  const change = { changeId: "change-1", epoch: stable.epoch };
+  const before = makeRing({ members: makeMembers(4), partitions: 64 });
+  const { transfer, cutover, ended } = applyChange(before, join(member(4)));
+  const change = { changeId: "change-1", epoch: before.epoch };
 
   it("begins if the ring is at the requested epoch", () => {
-    expect(checkSubmission(stable, change)).to.deep.equal({ kind: "begin" });
+    expect(checkSubmission(before, change)).to.deep.equal({ kind: "begin" });
   });
 
   it("is reported as in progress when it is submitted again", () => {
@@ -146,6 +157,6 @@ describe("change submission", () => {
       .with.property("message")
       .that.matches(/change-1 \(join\)/);
     expect(checkSubmission(ended, change)).to.have.property("kind", "conflict");
-    expect(checkSubmission(stable, { ...change, epoch: 9 })).to.have.property("kind", "conflict");
+    expect(checkSubmission(before, { ...change, epoch: 9 })).to.have.property("kind", "conflict");
   });
 });

@@ -1,6 +1,12 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import { type ChangeRequest, MAX_CHANGED_NODES, planChange, previewChange, validateChange } from "../../../../../node/core/reconfig/plan.ts";
+import {
+  type ChangeRequest,
+  MAX_CHANGED_NODES,
+  planChange,
+  previewChange,
+  validateChange,
+} from "../../../../../node/core/reconfig/plan.ts";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import type { Ring, RingChange } from "../../../../../node/core/ring/ring.ts";
 import { scaled } from "../../../../support/property-defaults.ts";
@@ -189,7 +195,6 @@ describe("change preview", () => {
     expect(bytesMoved).to.equal(transfers.length * 10);
   });
 });
-
 
 describe("ring change validation", () => {
   const members = makeMembers(4);

@@ -2,10 +2,27 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
 import { previewChange } from "../../../../../node/core/reconfig/plan.ts";
-import { applyStep, barrierSize, computeMoves, countReplicasMoved, cutoverBlockers, endBlockers, type PartitionMove, type Step, stepBetween, transferSources } from "../../../../../node/core/reconfig/transitions.ts";
+import {
+  applyStep,
+  barrierSize,
+  computeMoves,
+  countReplicasMoved,
+  cutoverBlockers,
+  endBlockers,
+  type PartitionMove,
+  type Step,
+  stepBetween,
+  transferSources,
+} from "../../../../../node/core/reconfig/transitions.ts";
 import type { Ring } from "../../../../../node/core/ring/ring.ts";
 import { scaled } from "../../../../support/property-defaults.ts";
-import { makeMembers, makeRing, member, nodeId, ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";
+import {
+  makeMembers,
+  makeRing,
+  member,
+  nodeId,
+  ringStoreId,
+} from "../../../../support/virtual/ring-fixtures.ts";
 import { changeScenarios, join, leave, mustPlan, replace } from "./change-fixtures.ts";
 import { applyChange, makeBeginStep, mustApplyStep } from "./step-fixtures.ts";
 
@@ -270,31 +287,29 @@ describe("change progress", () => {
   });
 });
 
-
 describe("count of moved replicas", () => {
-  const stable = makeRing({ members: makeMembers(3), partitions: 16 });
   const request = { type: "join", joining: [member(3), member(4)], leaving: [] } as const;
-  const { transfer, cutover } = applyChange(stable, request);
+  const twoJoin = applyChange(makeRing({ members: makeMembers(3), partitions: 16 }), request);
 
   it("includes one replica for each partition that a node gains", () => {
-    const { moved, total, nodes } = countReplicasMoved(transfer, []);
-    const gaining = computeMoves(transfer).flatMap((move) => move.gaining);
+    const { moved, total, nodes } = countReplicasMoved(twoJoin.transfer, []);
+    const gaining = computeMoves(twoJoin.transfer).flatMap((each) => each.gaining);
     expect([moved, total]).to.deep.equal([gaining.length, gaining.length]);
     expect(nodes.map(({ id }) => id)).to.deep.equal([nodeId(3), nodeId(4)]);
   });
 
   it("treats a replica with a blocker as not moved, until the cutover", () => {
-    const blockers = computeMoves(transfer)
+    const blockers = computeMoves(twoJoin.transfer)
       .slice(0, 2)
       .flatMap(({ partition, gaining }) =>
         gaining.map((node) => ({ partition, node, actual: 0, required: 2 })),
       );
-    const { moved, total } = countReplicasMoved(transfer, blockers);
+    const { moved, total } = countReplicasMoved(twoJoin.transfer, blockers);
     expect(total - moved)
       .to.equal(blockers.length)
       .and.be.greaterThan(0);
-    const endBlockers = [{ partition: 0, node: undefined, actual: 1, required: 2 }];
-    expect(countReplicasMoved(cutover, endBlockers).moved).to.equal(total);
+    const remaining = [{ partition: 0, node: undefined, actual: 1, required: 2 }];
+    expect(countReplicasMoved(twoJoin.cutover, remaining).moved).to.equal(total);
   });
 
   it("is zero in a stable ring", () => {

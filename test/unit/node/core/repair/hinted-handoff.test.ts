@@ -344,7 +344,6 @@ describe("HintedHandoff", () => {
   });
 });
 
-
 describe("countOrphanedHints", () => {
   const hintCounts = new Map([
     [nodeId(0), 3],

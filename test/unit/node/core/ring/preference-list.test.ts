@@ -106,7 +106,6 @@ describe("preferenceLists", () => {
   });
 });
 
-
 describe("partition routes", () => {
   it("are the preference lists if no change is in progress", () => {
     fc.assert(

@@ -3,7 +3,14 @@ import fc from "fast-check";
 import { allocate, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
 import type { Priority } from "../../../../../node/core/ports/transport.ts";
-import { FRAME, FrameFifo, FrameQueue, type FrameQueueLimits, FrameReader, linkFrame } from "../../../../../node/core/rpc/frames.ts";
+import {
+  FRAME,
+  FrameFifo,
+  FrameQueue,
+  type FrameQueueLimits,
+  FrameReader,
+  linkFrame,
+} from "../../../../../node/core/rpc/frames.ts";
 import { scaled } from "../../../../support/property-defaults.ts";
 import { goldenFiles } from "./golden-files.ts";
 import { RecordingSink } from "./recording-sink.ts";
@@ -295,7 +302,6 @@ function streamOf(messages: readonly (readonly [Priority, Uint8Array])[]): Uint8
   for (let batch = queue.take(); batch.length > 0; batch = queue.take()) chunks.push(...batch);
   return new Uint8Array(Buffer.concat(chunks));
 }
-
 
 describe("FrameFifo", () => {
   it("behaves like an array with push and shift, at any length", () => {

@@ -3,7 +3,14 @@ import fc from "fast-check";
 import { MalformedBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { type Codec, decode, encode } from "../../../../../../node/core/codec/codec.ts";
 import { LEAF_COUNT, readError } from "../../../../../../node/core/ports/replica-store.ts";
-import { type ExchangeRequest, exchangeRequestCodec, type ExchangeResponse, exchangeResponseCodecs, type RequestKind, type ResponseBodies } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
+import {
+  type ExchangeRequest,
+  exchangeRequestCodec,
+  type ExchangeResponse,
+  exchangeResponseCodecs,
+  type RequestKind,
+  type ResponseBodies,
+} from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { NO_EXPIRY } from "../../../../../../node/core/version/lifetime.ts";
 import { parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 
@@ -90,7 +97,6 @@ describe("anti-entropy requests", () => {
     );
   });
 });
-
 
 const bytes = (n: number): Uint8Array => new Uint8Array(16).fill(n);
 const actor = parseActorId("00000000000000aa#1");

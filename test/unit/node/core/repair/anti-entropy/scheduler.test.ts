@@ -2,13 +2,23 @@ import { expect } from "chai";
 import fc from "fast-check";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { ANTI_ENTROPY } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
-import { ExchangeSchedule, nextExchangeDelayMs } from "../../../../../../node/core/repair/anti-entropy/scheduler.ts";
+import {
+  ExchangeSchedule,
+  nextExchangeDelayMs,
+} from "../../../../../../node/core/repair/anti-entropy/scheduler.ts";
 import { FIRST_RING_VERSION, partitionOf } from "../../../../../../node/core/ring/ring.ts";
 import { READ } from "../../../../../../node/core/rpc/replica-endpoints.ts";
 import type { TestNode } from "../../../../../support/virtual/cluster-harness.ts";
 import { nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
 import { keyNamed } from "../../../../../support/virtual/sample-writes.ts";
-import { compareNow, INTERVAL_MS, roots, SCRUB_INTERVAL_MS, startAntiEntropy, startReplicas } from "./exchange-helpers.ts";
+import {
+  compareNow,
+  INTERVAL_MS,
+  roots,
+  SCRUB_INTERVAL_MS,
+  startAntiEntropy,
+  startReplicas,
+} from "./exchange-helpers.ts";
 
 const exchanges = (node: TestNode) => node.eventsOf("anti_entropy_exchange_finished");
 
@@ -357,7 +367,6 @@ describe("exchange schedule", () => {
   });
 });
 
-
 const statuses = fc.constantFrom(
   "in_sync" as const,
   "repaired" as const,
@@ -367,8 +376,8 @@ const statuses = fc.constantFrom(
 
 describe("the delay between exchanges", () => {
   it("is one interval ±10% if the replicas are in sync", () => {
-    const next = (jitter: number) =>
-      nextExchangeDelayMs({ status: "in_sync", streak: 9 }, { intervalMs: 60_000, jitter });
+    const next = (share: number) =>
+      nextExchangeDelayMs({ status: "in_sync", streak: 9 }, { intervalMs: 60_000, jitter: share });
     expect([next(0), next(0.5), Math.round(next(0.999))]).to.deep.equal([54_000, 60_000, 65_988]);
   });
 
@@ -384,8 +393,8 @@ describe("the delay between exchanges", () => {
         fc.nat(),
         fc.integer({ min: 100, max: 86_400_000 }),
         jitters,
-        (status, n, intervalMs, jitter) => {
-          const waitMs = nextExchangeDelayMs({ status, streak: n + 1 }, { intervalMs, jitter });
+        (status, n, intervalMs, share) => {
+          const waitMs = nextExchangeDelayMs({ status, streak: n + 1 }, { intervalMs, jitter: share });
           expect(waitMs).to.be.within(0, 1.5 * intervalMs);
         },
       ),

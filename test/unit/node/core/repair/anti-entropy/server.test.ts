@@ -1,8 +1,15 @@
 import { expect } from "chai";
 import { MemoryBudget } from "../../../../../../node/core/memory-budget.ts";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
-import { type LeavesRead, type MerkleStore, readError } from "../../../../../../node/core/ports/replica-store.ts";
-import { ANTI_ENTROPY, type ExchangeRequest } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
+import {
+  type LeavesRead,
+  type MerkleStore,
+  readError,
+} from "../../../../../../node/core/ports/replica-store.ts";
+import {
+  ANTI_ENTROPY,
+  type ExchangeRequest,
+} from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import { ExchangeServer, OutgoingTransfers } from "../../../../../../node/core/repair/anti-entropy/server.ts";
 import { computeRoutes } from "../../../../../../node/core/ring/preference-list.ts";
 import { makeMembers, makeRing, nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
@@ -192,7 +199,6 @@ describe("anti-entropy server", () => {
     expect(await later).to.equal("ok");
   });
 });
-
 
 describe("outgoing transfers", () => {
   it("are limited to two nodes, and a slot is freed after ten seconds without a request", () => {

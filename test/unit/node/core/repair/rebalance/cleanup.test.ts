@@ -1,7 +1,11 @@
 import { expect } from "chai";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { MAX_ROWS_PER_DROP } from "../../../../../../node/core/ports/node-store.ts";
-import { droppableRows, MIN_ROWS_PER_DROP, nextDropSize } from "../../../../../../node/core/repair/rebalance/cleanup.ts";
+import {
+  droppableRows,
+  MIN_ROWS_PER_DROP,
+  nextDropSize,
+} from "../../../../../../node/core/repair/rebalance/cleanup.ts";
 import { computeRoutes, writeOwnersOf } from "../../../../../../node/core/ring/preference-list.ts";
 import { partitionOf, type Ring } from "../../../../../../node/core/ring/ring.ts";
 import type { ClusterHarness, Message, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
@@ -296,7 +300,6 @@ describe("misplaced data cleanup", () => {
   });
 });
 
-
 describe("the number of rows deleted per command", () => {
   it("grows after a fast command and shrinks after a slow one, within bounds", () => {
     expect(nextDropSize(32, 5)).to.equal(64);
@@ -306,7 +309,6 @@ describe("the number of rows deleted per command", () => {
     expect(nextDropSize(MAX_ROWS_PER_DROP, 0)).to.equal(MAX_ROWS_PER_DROP);
   });
 });
-
 
 const row = (n: number) => ({ position: new Uint8Array(16).fill(n), digest: new Uint8Array(16) });
 const page = [row(1), row(2), row(3)];

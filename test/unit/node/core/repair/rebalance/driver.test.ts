@@ -126,7 +126,6 @@ describe("ring change driver", () => {
   });
 });
 
-
 const owners = fc.uniqueArray(fc.nat({ max: 20 }).map(nodeId), { minLength: 1, maxLength: 7 });
 const reports = fc
   .array(fc.record({ before: owners, bits: fc.nat({ max: 127 }) }), { maxLength: 20 })

@@ -2,7 +2,11 @@ import { expect } from "chai";
 import fc from "fast-check";
 import { generateId } from "../../../../../../node/core/ports/runtime.ts";
 import { AckLog } from "../../../../../../node/core/repair/recovery/ack-log.ts";
-import { afterLoss, detectLoss, RecoveryProgress } from "../../../../../../node/core/repair/recovery/data-loss.ts";
+import {
+  afterLoss,
+  detectLoss,
+  RecoveryProgress,
+} from "../../../../../../node/core/repair/recovery/data-loss.ts";
 import { computeRoutes, type RoutingRing } from "../../../../../../node/core/ring/preference-list.ts";
 import type { Ring } from "../../../../../../node/core/ring/ring.ts";
 import { DataDbIdentity } from "../../../../../../node/core/storage/writer/identity.ts";
@@ -87,7 +91,6 @@ describe("RecoveryProgress", () => {
   });
 });
 
-
 const opened = {
   ...storePoint(1, 10, 100),
   lostStores: [],
@@ -164,7 +167,6 @@ describe("afterLoss", () => {
   });
 });
 
-
 /**
  * Models a node with a real store identity, and one peer that records the node's acks and reports them at
  * each startup. A schedule mixes commits, only some of which are acked to the peer, with crashes during and
@@ -225,14 +227,14 @@ class Schedule {
    */
   #restart(disk: "same disk" | "other disk" | "lost acked commits"): void {
     this.#identity = new DataDbIdentity(this.#database, this.#random, this.#hints);
-    const { opened } = this.#identity;
+    const current = this.#identity.opened;
     const points = this.#ackLog.pointsOf(NODE);
-    const loss = detectLoss(points, opened, opened);
+    const loss = detectLoss(points, current, current);
     if (disk === "lost acked commits") expect(loss, disk).not.to.equal(undefined);
     if (disk === "same disk") expect(loss, disk).to.equal(undefined);
     if (loss !== undefined) {
       this.#identity.update({
-        ...afterLoss(opened, loss, () => generateId(this.#random)),
+        ...afterLoss(current, loss, () => generateId(this.#random)),
         recovering: false,
       });
       this.#commit();
