@@ -17,6 +17,7 @@ export class ClaimChecker {
   readonly #reportViolation: (detail: string) => void;
   readonly #possiblyStale = new Set<NodeId>();
   readonly #falseGcEpochs = new Set<NodeId>();
+  readonly #forgedRounds = new Set<number>();
   readonly #falseAcknowledgments = new Set<NodeId>();
   readonly #mayFollowFalseGcEpoch = new Set<NodeId>();
   readonly #misled = new Set<NodeId>();
@@ -35,8 +36,13 @@ export class ClaimChecker {
     this.#possiblyStale.add(node);
   }
 
-  markFalseGcEpoch(node: NodeId): void {
+  markFalseGcEpoch(node: NodeId, gcEpoch: number): void {
     this.#falseGcEpochs.add(node);
+    this.#forgedRounds.add(gcEpoch);
+  }
+
+  isFalseGcEpoch(gcEpoch: number): boolean {
+    return this.#forgedRounds.has(gcEpoch);
   }
 
   markFalseAcknowledgments(node: NodeId): void {

@@ -87,17 +87,26 @@ function falsifyGcEpoch(cluster: Cluster, host: SimulatedHost, random: SeededRan
     if (identity !== undefined)
       file.replaceIdentity({ ...identity, gcEpoch: { reached: falseEpoch, passed: falseEpoch } });
   }
-  cluster.claims.markFalseGcEpoch(host.id);
+  cluster.claims.markFalseGcEpoch(host.id, falseEpoch);
   cluster.marks.hit("false GC epoch");
-  // The nodes cannot distinguish a false GC epoch from a restore of all other nodes, so an administrator has
-  // to decide.
+  acceptFalseGcEpoch(cluster, falseEpoch, random.between(2_000, 5_000));
+}
+
+/** Call after a snapshot was restored, which can bring back a false GC epoch that had been lost with its database. */
+export function acceptRestoredGcEpoch(cluster: Cluster, { disk }: SimulatedHost): void {
+  for (const passed of new Set([disk.data, disk.hints].map((file) => readGcEpochs(file).passed)))
+    if (cluster.claims.isFalseGcEpoch(passed)) acceptFalseGcEpoch(cluster, passed, 2_000);
+}
+
+/** The nodes cannot distinguish a false GC epoch from a restore of all other nodes, so an administrator has to decide. */
+function acceptFalseGcEpoch(cluster: Cluster, falseEpoch: number, delayMs: number): void {
+  const files = cluster.hosts.flatMap(({ disk }) => [disk.data, disk.hints]);
   const resolve = (): void => {
     const isClaimed = files.some((file) => readGcEpochs(file).passed >= falseEpoch);
     if (!isClaimed || files.every((file) => readGcEpochs(file).reached >= falseEpoch)) return;
     for (const { node } of cluster.hosts) void node?.recovery.staleData.acceptStaleData();
     cluster.loop.after(ADMINISTRATOR_RETRY_MS, resolve);
   };
-  const delayMs = random.between(2_000, 5_000);
   cluster.loop.after(delayMs, resolve);
   cluster.recordRequest(cluster.loop.nowMs + delayMs + ADMINISTRATOR_RETRY_MS);
 }

@@ -9,7 +9,7 @@ import { emptyFile, type FileImage } from "../../support/virtual/world/simulated
 import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
 import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { treeOnDisk } from "../../support/virtual/world/simulated-tree.ts";
-import { corruptMetadata } from "./corrupt-metadata.ts";
+import { acceptRestoredGcEpoch, corruptMetadata } from "./corrupt-metadata.ts";
 import type { CommitCrash, Database, FaultAction, PreGcRestore } from "./fault-action.ts";
 import { RingChanger } from "./ring-changer.ts";
 import { salvageWithout } from "./salvage.ts";
@@ -275,6 +275,7 @@ export class FaultExecutor {
       if (!fault.databases.includes("data"))
         marks.hit(isEmpty ? "only hints lost" : "only hints rolled back");
       this.#restore(host, fault.databases, images);
+      acceptRestoredGcEpoch(this.#cluster, host);
       // The fault affects the whole volume, including the acknowledgments file.
       if (fault.includesAcks) host.disk.acknowledgments = savedAcks;
       loop.after(fault.downMs, () => this.#start(host));
