@@ -326,8 +326,8 @@ describe("removal by expiry", () => {
   const SEEDS = 1_000;
   /** Two mutants fail in few schedules, so their search starts near the first failing seed. */
   const firstSeed: Readonly<Record<string, number>> = {
-    "the bound ignores renewals": 2_200,
-    "no margin for clock skew": 1_890,
+    "the bound ignores renewals": 1_500,
+    "GC trusts a single wrong clock": 1_850,
   };
 
   it("resurrects nothing and loses nothing", () => {
