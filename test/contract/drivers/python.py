@@ -1,4 +1,4 @@
-"""The driver of the Python client. See ../driver.ts. The argument is "threads" or "asyncio"."""
+"""The driver of the Python client. See test/support/clients/driver.ts. The argument is "threads" or "asyncio"."""
 
 import asyncio
 import ctypes

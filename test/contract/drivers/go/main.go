@@ -1,4 +1,4 @@
-// The driver of the Go client. See ../../driver.ts.
+// The driver of the Go client. See test/support/clients/driver.ts.
 package main
 
 import (

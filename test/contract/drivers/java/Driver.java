@@ -22,7 +22,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 
-/** The driver of the Java client. See ../../driver.ts. */
+/** The driver of the Java client. See test/support/clients/driver.ts. */
 public final class Driver {
   record Command(
       long id, String client, String[] endpoints, Long timeoutMs, String call, String bucket, String key, String value,

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds .local/drivers/java, the driver of the Java client (../../driver.ts), unless its sources are unchanged.
+# Builds .local/drivers/java, the driver of the Java client (test/support/clients/driver.ts), unless its sources are unchanged.
 set -euo pipefail
 cd "$(dirname "$0")/../../../.."
 
