@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { DynamoClient, DynamoError } from "../../../client/client.ts";
 import type { Command, Reply } from "../../support/clients/driver.ts";
 
-/** The driver of the Node.js client. See ../driver.ts. */
+/** The driver of the Node.js client. See test/support/clients/driver.ts. */
 
 interface State {
   readonly client: DynamoClient;
