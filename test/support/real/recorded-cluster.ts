@@ -10,7 +10,7 @@ import { SingleNode } from "./single-node.ts";
 import { eventually } from "../until.ts";
 
 /**
- * The fixtures of each release, in a directory named after its version. record.ts writes them, and they never
+ * The fixtures of each release, in a directory named after its version. `make fixtures` writes them, and they never
  * change afterwards:
  *
  * - `node-1/`, `node-2/`: the data directories of a cluster with one replica per key, so that no node can make
