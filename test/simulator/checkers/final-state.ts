@@ -1,4 +1,10 @@
-import { hasDot, type KeyRecord, type Sibling, withoutOutranked } from "../../../node/core/version/record.ts";
+import {
+  hasDot,
+  type KeyRecord,
+  type Sibling,
+  withoutDuplicates,
+  withoutOutranked,
+} from "../../../node/core/version/record.ts";
 import { covers, sameDot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
 import type { Cluster } from "../cluster.ts";
 import type { History, WriteOperation } from "../workload/history.ts";
@@ -68,7 +74,7 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
 
 /**
  * Checks that every remaining value lives at least until the expiry time that was returned to a client. A
- * retried write can have two dots and stays visible as long as either of them is live.
+ * retried write can have two dots and stays visible as long as either of them is live, even if the other outranks it.
  */
 function findEarlyExpiries({ key, record, history, registry, purgedClock }: FinalState): UntimedViolation[] {
   const isReplaced = (version: KnownDot): boolean =>
@@ -77,7 +83,8 @@ function findEarlyExpiries({ key, record, history, registry, purgedClock }: Fina
   const expiriesMs = new Map<string, number>();
   for (const sibling of currentVersions(record)) {
     const id = registry.writeIdOf(sibling);
-    expiriesMs.set(id, Math.max(sibling.lifetime.expiresAtMs, expiriesMs.get(id) ?? 0));
+    const executions = withoutDuplicates(record!).filter((each) => registry.writeIdOf(each) === id);
+    expiriesMs.set(id, Math.max(...[sibling, ...executions].map(({ lifetime }) => lifetime.expiresAtMs)));
   }
   return history.writesOf(key).flatMap(({ id, expiresAtMs = 0 }) => {
     const storedExpiryMs = expiriesMs.get(id);
