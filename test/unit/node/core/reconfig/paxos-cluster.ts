@@ -174,15 +174,16 @@ export class PaxosCluster {
       .sort((a, b) => compareRings(b.ring, a.ring))[0];
     if (newest === undefined) return false;
     const stores = new Map(survivors.map(({ id, store }) => [id, store]));
-    const epoch = newest.ring.epoch + 1;
-    const members = newest.ring.members.map((each): RingMember => {
-      const ringStore = stores.get(each.id);
-      return ringStore === undefined ? { ...each, forgotten: true } : { ...each, ringStore };
-    });
+    const nodes = survivorsOf(newest.ring).flatMap(({ id }) => (stores.has(id) ? [] : id));
+    const forgotten = applyStep(newest.ring, { kind: "forget", nodes, loss: undefined });
+    if (forgotten.kind === "failed") return false;
+    const members = forgotten.ring.members.map(
+      (each): RingMember => ({ ...each, ringStore: stores.get(each.id) ?? each.ringStore }),
+    );
     const remaining = survivorsOf({ members });
     if (remaining.length < survivors.length || hasVotingMajority(newest.ring, remaining)) return false;
     const generation = newest.ring.generation + 1;
-    const ring = withDigest({ ...newest.ring, generation, epoch, minAcceptedEpoch: epoch, members });
+    const ring = withDigest({ ...forgotten.ring, generation, members });
     // Recovering the same generation twice would be an administrator's error, which is outside the fault
     // model.
     if (this.#decided.has(keyOf(ring.ring))) return false;

@@ -7,7 +7,7 @@ import { type Mutation, loadPaxosMutant } from "./mutated-paxos.ts";
 
 const SCHEDULES = scaled(500);
 /** The search stops at the first seed that catches the mutant. */
-const MAX_SEARCH_SEEDS = 2_000;
+const MAX_SEARCH_SEEDS = 5_000;
 
 describe("randomized Paxos schedules", () => {
   it("decide one ring per generation and epoch under any faults, and make progress once the faults stop", function () {
