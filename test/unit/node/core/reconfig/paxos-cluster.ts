@@ -177,9 +177,10 @@ export class PaxosCluster {
     const nodes = survivorsOf(newest.ring).flatMap(({ id }) => (stores.has(id) ? [] : id));
     const forgotten = applyStep(newest.ring, { kind: "forget", nodes, loss: undefined });
     if (forgotten.kind === "failed") return false;
-    const members = forgotten.ring.members.map(
-      (each): RingMember => ({ ...each, ringStore: stores.get(each.id) ?? each.ringStore }),
-    );
+    const members = forgotten.ring.members.map((each): RingMember => ({
+      ...each,
+      ringStore: stores.get(each.id) ?? each.ringStore,
+    }));
     const remaining = survivorsOf({ members });
     if (remaining.length < survivors.length || hasVotingMajority(newest.ring, remaining)) return false;
     const generation = newest.ring.generation + 1;
