@@ -73,7 +73,9 @@ export function sourcePages(): Map<string, string> {
 
 function renderSource(path: string): string {
   if (statSync(ROOT + path).isDirectory()) {
-    const names = readdirSync(ROOT + path).filter((name) => !/^(?:\.|__|node_modules$|dist$)/.test(name));
+    const names = readdirSync(ROOT + path).filter(
+      (name) => !/^(?:\.|__|node_modules$|dist$|target$)/.test(name),
+    );
     return `# ${path}/\n\n${names.map((name) => `- [${name}](${posix.basename(path)}/${name})\n`).join("")}`;
   }
   const text = readFileSync(ROOT + path, "utf8");
