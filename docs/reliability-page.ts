@@ -58,7 +58,7 @@ function faultsRow(title: string, summary: FaultSummary): Row {
       title,
       `${codeList(commits)}, ${date}, Node.js ${summary.nodeVersions.join(", ")}`,
       size.join(", "),
-      `${outcome}: ${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${wrong} wrong`,
+      `${outcome}: ${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${wrong} wrong; ${count(summary.staleReads, "stale read")}`,
     ],
     why: failedRuns > 0 && `${title}: why ${outcome} on ${codeList(commits)}`,
   };
@@ -91,7 +91,7 @@ function mutantsRow(detections: readonly Detection[]): Row {
       "Mutants",
       codeList(detections.map(({ commit }) => commit)),
       count(detections.length, "mutant"),
-      `${missed.length === 0 ? "all" : `all but ${missed.length}`} detected: ${bySeed} by a random seed, and ${byScript} by a saved or scripted schedule`,
+      `${missed.length === 0 ? "all" : `all but ${missed.length}`} detected: ${bySeed} by a seed, and ${byScript} by a saved schedule or a test of their own`,
     ],
     why: missed.length > 0 && `Why the tests missed ${codeList(missed)}`,
   };

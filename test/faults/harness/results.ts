@@ -59,7 +59,7 @@ export function totals(results: readonly RunResult[]) {
 }
 
 /** The totals of all runs of one kind. */
-export interface FaultSummary extends Omit<ReturnType<typeof totals>, "staleReads"> {
+export interface FaultSummary extends ReturnType<typeof totals> {
   readonly commits: readonly string[];
   /** Of the last run. */
   readonly date: string;

@@ -51,7 +51,7 @@ describe("benchmark report", () => {
 
   it("takes figures from undisturbed attempts, and failures and repeats from all", () => {
     const report = markdownReport(comparisonOf(own, own));
-    expect(report).to.include("| 1,000 (700–1,500) | 2 (2–2) | 1 (1–1) | 9 (9–9) | 7 |");
+    expect(report).to.include("| 1,000 (700–1,500) | 2 | 2 (2–2) | 1 (1–1) | 9 (9–9) | 7 |");
     expect(report).to.include(
       "Of its 4 rounds, 1 had to be repeated, because stolen time disturbed 1 attempt",
     );
@@ -60,7 +60,7 @@ describe("benchmark report", () => {
   it("gives no figure if a round stayed disturbed or a step failed", () => {
     const comparison = comparisonOf(own, [[attempt(800)], [STOLEN, STOLEN]]);
     expect(markdownReport(comparison)).to.include(
-      "| Cassandra, QUORUM | disturbed | error | error | error |",
+      "| Cassandra, QUORUM | disturbed | disturbed | error | error | error |",
     );
     expect(markdownOverview(comparison)).to.include("| Put, new key | 1,000 (7 failed) | disturbed |");
     expect(svgChart(comparison)).to.include(">disturbed<").and.not.to.include('class="baseline"');
