@@ -1,8 +1,8 @@
 /**
- * Entry point of a node. V8 reads its heap flags only at startup, so the process first re-executes itself
+ * Entry point of a node. V8 and malloc read their settings only at startup, so the process first re-executes itself
  * with them, before loading anything else. It keeps its PID and standard streams.
  */
-import { heapFlags } from "../common/heap.ts";
+import { heapFlags, mallocVariables } from "../common/heap.ts";
 import type * as NodeProcess from "./process.ts";
 
 /** `execve` exists since Node.js 22.15, but not in our version of @types/node. */
@@ -20,10 +20,11 @@ if (major < 24 && !(major === 22 && minor >= 19)) {
 }
 
 const flags = heapFlags(process.execArgv);
-// Windows has no execve, so V8's defaults apply there.
-if (flags.length > 0 && process.platform !== "win32") {
+const variables = mallocVariables();
+// Windows has no execve, so the defaults apply there.
+if (flags.length + Object.keys(variables).length > 0 && process.platform !== "win32") {
   const { execPath, execArgv, argv, env, execve } = process as ProcessWithExecve;
-  execve(execPath, [execPath, ...execArgv, ...flags, ...argv.slice(1)], env);
+  execve(execPath, [execPath, ...execArgv, ...flags, ...argv.slice(1)], { ...env, ...variables });
 }
 
 // process.ts and everything that it imports, as one file (release/bundle.ts).

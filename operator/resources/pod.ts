@@ -35,7 +35,6 @@ import { TEMPLATE_HASH, TOPOLOGY_ZONE_LABEL, ZONE_LABEL } from "../api/v1beta1/a
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import {
   DATA_VOLUME,
-  MMAP_THRESHOLD_ENV,
   NODE_CONTAINER,
   nodePodFields,
   POD_NAME_ENV,
@@ -208,19 +207,6 @@ function container(cluster: DynamoCluster, { zone, image }: PodTemplateInput): V
   };
 }
 
-/** Below this limit, nodes reduce their memory usage (node/config/memory.ts). */
-const LOW_MEMORY_THRESHOLD_BYTES = 1024 ** 3;
-
-/**
- * With a low memory limit, pins malloc's mmap threshold so that large buffers are returned to the kernel as
- * soon as they are freed. Otherwise the C library raises the threshold to the largest buffer it has seen and
- * retains the memory that large values used.
- */
-function mallocEnv({ limits }: DynamoCluster["spec"]["resources"]): V1EnvVar[] {
-  const isLowMemory = parseQuantity(String(limits?.["memory"])) < LOW_MEMORY_THRESHOLD_BYTES;
-  return isLowMemory ? [{ name: MMAP_THRESHOLD_ENV, value: String(256 * 1024) }] : [];
-}
-
 /** The advertised address contains the pod's name, which peers may learn before it resolves in DNS. */
 function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
   const { metadata, spec } = cluster;
@@ -247,7 +233,6 @@ function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
     },
     { name: ENV.zone, value: zone },
     ...Object.entries(nodeSettings(cluster)).map(([name, value]) => ({ name, value })),
-    ...mallocEnv(cluster.spec.resources),
   ];
 }
 

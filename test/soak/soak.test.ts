@@ -31,8 +31,6 @@ const SETTLE_MS = 5_000;
 const MEMORY_MIB = 384;
 
 const SETTINGS = {
-  // As the operator sets it for this memory limit.
-  MALLOC_MMAP_THRESHOLD_: String(256 * 1024),
   // A larger scale would lengthen the grace period, so the timeouts are raised one by one.
   DYNAMOKV_TIMEOUT_SCALE: "1",
   DYNAMOKV_REQUEST_TIMEOUT_MS: "10000",

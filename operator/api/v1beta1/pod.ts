@@ -79,8 +79,6 @@ export const NODE_CONTAINER = "node";
 export const DATA_VOLUME = "data";
 export const SECRET_VOLUME = "cluster-secret";
 export const POD_NAME_ENV = "POD_NAME";
-/** Read by the C library's allocator, which manages all memory outside the JavaScript heap. */
-export const MMAP_THRESHOLD_ENV = "MALLOC_MMAP_THRESHOLD_";
 
 /** Settings that only the operator may set. */
 const SET_BY_OPERATOR: readonly (keyof typeof ENV)[] = [
@@ -111,7 +109,6 @@ const toCelList = (values: readonly string[]): string =>
 
 const RESERVED_ENV = [
   POD_NAME_ENV,
-  MMAP_THRESHOLD_ENV,
   CLI_ENV.endpoints,
   CLI_ENV.adminEndpoints,
   CLI_ENV.caFile,

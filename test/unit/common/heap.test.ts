@@ -2,6 +2,27 @@ import { execFileSync } from "node:child_process";
 import { expect } from "chai";
 import { heapFlags } from "../../../common/heap.ts";
 
+describe("the settings of malloc", () => {
+  /** Returns the variables of the re-executed process that runs the node. */
+  function effectiveVariables(limitMib: number, given: Record<string, string> = {}): string[] {
+    const limit = `process.constrainedMemory=()=>${limitMib}*2**20`;
+    const report = `process.on('exit',()=>console.log(Object.entries(process.env).join(';')))`;
+    const env = { ...given, NODE_OPTIONS: `--import=data:text/javascript,${limit};${report}` };
+    const out = execFileSync(process.execPath, ["dist/node/main.js", "--version"], { env, encoding: "utf8" });
+    return (out.match(/MALLOC_\w+,\d+/g) ?? []).toSorted();
+  }
+
+  it("are set at startup below a limit of 1 GiB, except those that the environment overrides", () => {
+    const threshold = "MALLOC_MMAP_THRESHOLD_,262144";
+    expect(effectiveVariables(384)).to.deep.equal(["MALLOC_ARENA_MAX,2", threshold]);
+    expect(effectiveVariables(384, { MALLOC_ARENA_MAX: "8" })).to.deep.equal([
+      "MALLOC_ARENA_MAX,8",
+      threshold,
+    ]);
+    expect(effectiveVariables(1_024)).to.deep.equal([]);
+  });
+});
+
 describe("heap flags", () => {
   /** Returns the heap flags of the re-executed process that runs the node. */
   function effectiveFlags(nodeOptions: string): string[] {

@@ -203,16 +203,6 @@ describe("operator: desired objects", () => {
     expect(addressWith({ access: { anonymous: "None", plaintext: true, app: true } })).to.equal(undefined);
   });
 
-  it("set the mmap threshold only if the memory limit is below 1 GiB", () => {
-    const hasMmapThreshold = (resources: ReturnType<typeof makeCluster>["spec"]["resources"]) => {
-      const { spec } = podTemplate(makeCluster({ resources }), { zone: "", image: IMAGE });
-      return spec!.containers[0]!.env!.some(({ name }) => name === "MALLOC_MMAP_THRESHOLD_");
-    };
-    expect(hasMmapThreshold({ limits: { memory: "384Mi" } })).to.equal(true);
-    expect(hasMmapThreshold({ limits: { memory: "1Gi" } })).to.equal(false);
-    expect(hasMmapThreshold({ requests: { memory: "384Mi" } })).to.equal(false);
-  });
-
   it("never let Kubernetes delete PVCs automatically", () => {
     const set = statefulSetOf();
     expect(set.spec!.persistentVolumeClaimRetentionPolicy).to.deep.equal({
