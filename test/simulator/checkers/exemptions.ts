@@ -70,6 +70,10 @@ export class Exemptions {
     this.#rowLosses.push({ node: host.id, rowKey, atMs: this.#cluster.loop.nowMs, isCorrupt, copies });
   }
 
+  wasCorrupted(key: string): boolean {
+    return this.#rowLosses.some(({ rowKey, isCorrupt }) => isCorrupt && rowKey === rowKeyFor(key));
+  }
+
   onRecoveryStarted(node: NodeId): void {
     for (const loss of this.#losses)
       if (loss.node === node) loss.detectedMs = Math.min(loss.detectedMs, this.#cluster.loop.nowMs);

@@ -160,6 +160,26 @@ export class ConditionalHistory {
   }
 
   /**
+   * Whether `key_lost` is a correct response: a row of the key was corrupted, and no node has an intact copy. If a
+   * client has been told of a write or a value, the faults must also exceed what the guarantees cover.
+   */
+  #mayBeReportedLost(): boolean {
+    const { exemptions, hosts } = this.#cluster;
+    if (!exemptions.wasCorrupted(this.key) || mergeAllReplicas(hosts, this.key) !== undefined) return false;
+    const wasWritten = this.requests
+      .flatMap(({ attempts }) => attempts)
+      .map(({ response }) => toAnswer(response?.result))
+      .some((answer) => answer?.isChange === true || answer?.tagged?.text !== undefined);
+    return !wasWritten || exemptions.find(this.key, this.#spans()) !== undefined;
+  }
+
+  #spans(): { startMs: number; endMs: number }[] {
+    return this.requests
+      .flatMap(({ attempts }) => attempts)
+      .map(({ startMs, response }) => ({ startMs, endMs: response?.endMs ?? Infinity }));
+  }
+
+  /**
    * Reports what `check` finds in the history. An event that the guarantees do not cover excuses only the responses
    * after it. If nothing is found, `check` is measured with each of `forgeries` as the last answer.
    *
@@ -170,10 +190,7 @@ export class ConditionalHistory {
     const { exemptions, lostNodes, scenario, verdicts } = this.#cluster;
     const losses = !isLinearizable || lostNodes.isReported(this.key) ? lostNodes.lossesOf(this.key) : [];
     const unpredictable = losses.find(({ hasStrays }) => hasStrays || !isLinearizable);
-    const times = this.requests
-      .flatMap(({ attempts }) => attempts)
-      .map(({ startMs, response }) => ({ startMs, endMs: response?.endMs ?? Infinity }));
-    const exemption = exemptions.find(this.key, times);
+    const exemption = exemptions.find(this.key, this.#spans());
     const checkCovered = (requests: readonly Request[]) => (allows: Allows) => {
       const excused = losses.length > 0 && allows("lost nodes") ? losses : [];
       const untilMs = Math.min(
@@ -227,6 +244,7 @@ export class ConditionalHistory {
       const attempt: Attempt = { number, startMs: loop.nowMs };
       attempts.push(attempt);
       trace.line(loop.nowMs, `${label} starts`);
+      const wasLost = this.#mayBeReportedLost();
       const result = await command.send(node, envelope);
       const minClockMs = clocks.minSince(attempts[0]!.startMs);
       Object.assign(attempt, {
@@ -234,6 +252,10 @@ export class ConditionalHistory {
       });
       trace.line(loop.nowMs, `${label}: ${describe(result)}`);
       if (result.kind === "answer") marks.hit("conditional request answered");
+      else if (result.code === "key_lost" && wasLost && this.#mayBeReportedLost())
+        cluster.verdicts.judge(this.key, (allows) =>
+          allows("damaged row") ? undefined : { kind: "wrongly_rejected", detail: describe(result) },
+        );
       else if (!EXPECTED_ERRORS.has(result.code))
         cluster.reportViolation("wrongly_rejected", `${label}: ${describe(result)}`);
       else marks.hit(result.maybeApplied ? "conditional request uncertain" : "conditional request failed");
