@@ -73,7 +73,9 @@ export async function checkAvailability(cluster: Cluster): Promise<void> {
     let running = KEYS_PER_OUTAGE;
     for (let i = 0; i < KEYS_PER_OUTAGE; i++) {
       const key = `outage.${round}.${i}`;
-      void exerciseKey(cluster, { key, outage, acknowledged }, random.fork(key)).finally(
+      // The simulator's nodes remember only a few promises. Rounds for more keys could keep evicting each other.
+      const isConditional = cluster.scenario.conditional !== undefined && i < cluster.settings.maxPromises;
+      void exerciseKey(cluster, { key, isConditional, outage, acknowledged }, random.fork(key)).finally(
         () => (running -= 1),
       );
     }
@@ -123,7 +125,12 @@ function cancelChange(cluster: Cluster): void {
 /** Puts and gets a new key through one member, then renews it, deletes it or leaves it as it is. */
 async function exerciseKey(
   cluster: Cluster,
-  { key, outage, acknowledged }: { key: string; outage: Outage; acknowledged: AcknowledgedPut[] },
+  {
+    key,
+    isConditional,
+    outage,
+    acknowledged,
+  }: { key: string; isConditional: boolean; outage: Outage; acknowledged: AcknowledgedPut[] },
   random: SeededRandom,
 ): Promise<void> {
   const candidates = cluster.members;
@@ -140,8 +147,7 @@ async function exerciseKey(
     request(cluster, { host, outage, label: `${operation} ${key}`, needs, invoke }, random.fork(operation));
 
   const value = encodeValue({ id: key, key, observedIds: [] }, 0);
-  if (cluster.scenario.conditional !== undefined && random.fork("conditional").chance(0.5))
-    return createKey(cluster, { host, outage, common }, random);
+  if (isConditional) return createKey(cluster, { host, outage, common }, random);
   // A put without a context reads first, but must not need that read.
   const context = random.fork("context").pick([undefined, new Uint8Array(0)]);
   const ownersOf = bucket === REDIS_BUCKET ? positionOf(common, simulatedHash) : undefined;
