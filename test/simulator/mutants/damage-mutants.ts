@@ -24,6 +24,13 @@ export const DAMAGE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: CORRUPT_ROWS, search: "areRefilled[i] && ", replace: "" }],
   },
   {
+    name: "repair_counts_discarded_copies",
+    breaks:
+      "a row that is corrupted again during its repair becomes valid without the copies that it has lost",
+    script: "test/unit/node/core/repair/corrupt-rows.long.test.ts",
+    edits: [{ file: CORRUPT_ROWS, search: 'copies === "discarded") return', replace: "false) return" }],
+  },
+  {
     name: "loss_marker_read_as_absent",
     breaks: "a get of a lost key finds no value",
     edits: [

@@ -9,6 +9,7 @@ import { execute } from "../../../../support/virtual/world/execute.ts";
 import { toRowKey } from "../../../../support/virtual/world/simulated-disk.ts";
 import {
   type ClusterHarness,
+  type Message,
   startCluster,
   type TestNode,
 } from "../../../../support/virtual/cluster-harness.ts";
@@ -251,6 +252,32 @@ describe("a corrupt row whose latest write is on one other owner, which is down"
     });
     await key.bringBack(key.outdated);
     expect([await key.get(), await key.get()]).to.deep.equal([REFUSED, REFUSED]);
+  });
+
+  it("needs that owner again if the row is corrupted while its repair waits for the other owner's response", async () => {
+    const key = await startWithLostUpdate();
+    const delayed: Message[] = [];
+    const stopDelaying = key.cluster.drop((message) => {
+      const isDelayed =
+        message.endpoint === "anti_entropy.records" && message.from === key.outdated && message.isResponse;
+      if (isDelayed) delayed.push(message);
+      return isDelayed;
+    });
+    const row = () => key.damaged.disk.data.rows.get(key.rowKey)!;
+    await key.get();
+    key.current.start();
+    expect(await key.cluster.until(() => Buffer.from(row().record).includes("new"), 30_000)).to.equal(true);
+    await key.cluster.advance(100);
+    key.current.crash();
+    key.damaged.disk.data.putRow({ ...row(), record: encodeUtf8("junk") });
+    stopDelaying();
+    for (const message of delayed) message.deliver();
+    await key.cluster.advance(1_000);
+    expect(await key.get()).to.equal(REFUSED);
+
+    await key.bringBack(key.current);
+    key.current.crash();
+    expect(await key.get()).to.equal("new");
   });
 
   it("is not swept if the outdated copy has expired", async () => {
