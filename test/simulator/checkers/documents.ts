@@ -1,4 +1,11 @@
-import { earliestClockMs, type Effect, type Finding, type View, type Write } from "./key-history.ts";
+import {
+  earliestClockMs,
+  type Effect,
+  type Finding,
+  type Span,
+  type View,
+  type Write,
+} from "./key-history.ts";
 
 /** The rules for a read of a document, as a client would apply them (key-history.ts). */
 export function checkDocument(view: View): Finding | undefined {
@@ -20,11 +27,9 @@ export function checkDocument(view: View): Finding | undefined {
 /** Nobody removed it, so it exists. A `take` that finds nothing leaves nothing. */
 function checkMissing(view: View, write: Write, effect: Effect): Finding["kind"] | undefined {
   if (effect.kind === "take" || !view.due.includes(write)) return undefined;
-  if (
-    mayBeRemoved(view, write, effect, new Set()) ||
-    view.mayHaveExpired(write, promisedUntilMs(view, write))
-  )
-    return undefined;
+  if (mayBeRemoved(view, write, effect, new Set())) return undefined;
+  const untilMs = promisedUntilMs(view, write);
+  if (view.mayHaveExpired(write, untilMs) || mayMeetLaterCreation(view, write, untilMs)) return undefined;
   if (wasBuiltOnEnded(view, write) || (mayHaveExpiredAnywhere(view, write) && view.mayActTwice(write)))
     return undefined;
   if (effect.kind !== "increment") return "acknowledged_write_lost";
@@ -51,6 +56,23 @@ function promisedUntilMs(view: View, write: Write): number {
   if (told.length > 0) return Math.min(...told);
   const bases = write.kind === "put" ? [write] : view.writes.filter(({ kind }) => kind !== "renewal");
   return Math.min(...bases.map((each) => earliestClockMs(each) + (each.ttlMs ?? Infinity)));
+}
+
+/**
+ * Whether a node whose time was past `untilMs` has run an update that the write did not see. That update may have
+ * created a document, which is dated after this one's expiry, and so replaces it as soon as the two meet.
+ */
+function mayMeetLaterCreation(view: View, write: Write, untilMs: number): boolean {
+  const isLate = (other: Write, { endMs, maxOffsetMs }: Span): boolean => {
+    if (endMs >= view.read.endMs || endMs + maxOffsetMs < untilMs) return false;
+    const attempts = other.attempts.filter((each) => each.startMs <= endMs && endMs <= each.endMs);
+    return !view.hasSeen(write, { ...other, attempts });
+  };
+  return (
+    view.writes.some(
+      (other) => other !== write && other.kind === "update" && other.runs.some((run) => isLate(other, run)),
+    ) && view.allows("clock skew")
+  );
 }
 
 /** Exception 2: the update has changed a document that a put or delete, which it did not know of, had ended. */
