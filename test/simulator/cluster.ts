@@ -521,7 +521,6 @@ export class Cluster {
           if (record.siblings.some(({ erased }) => erased)) marks.hit("expired value erased");
           this.expiry.onWrite(host, record);
           this.#siblingLimit.onWrite(record);
-          this.mergeLaws.onWrite(record);
           const regression = findRegression(replaced && decodeValidRecord(replaced), record);
           if (regression !== undefined)
             this.reportViolation("row_regressed", `${id.slice(-2)} ${regression}`);
@@ -536,7 +535,10 @@ export class Cluster {
           if (this.isDestroyed(id)) return;
           for (const row of rows) {
             const record = row && decodeValidRecord(row);
-            if (record !== undefined) registry.onStore(record);
+            if (record === undefined) continue;
+            registry.onStore(record);
+            // Not before the commit, because another write can take over the dots of a transaction that is rolled back.
+            this.mergeLaws.onCommit(record);
           }
           trace.line(loop.nowMs, `${id.slice(-2)} commits for ${durationMs.toFixed(3)} ms`);
           this.hints.onCommitStart(host, loop.nowMs);

@@ -12,11 +12,11 @@ const MAX_SAMPLES = 30;
 /** Records that were written at about the same time are the most likely to be concurrent. */
 const NEARBY_RECORDS = 12;
 
-/** I15: checks that the merge is a join on the records that nodes have written, of every kind and without exception. */
+/** I15: checks that the merge is a join on the records that nodes commit, of every kind and without exception. */
 export class MergeLawChecker {
   readonly #records = new Map<string, KeyRecord[]>();
 
-  onWrite(record: KeyRecord): void {
+  onCommit(record: KeyRecord): void {
     const name = `${record.bucket.join()} ${record.key.join()}`;
     if (!this.#records.has(name)) this.#records.set(name, []);
     this.#records.get(name)!.push(stripSuperseded(record));
