@@ -21,6 +21,7 @@ import { salvageWithout } from "./salvage.ts";
 export class FaultExecutor {
   readonly #cluster: Cluster;
   readonly #changer: RingChanger;
+  readonly #sickUntilMs = new Map<NodeId, number>();
   #stopped = false;
 
   constructor(cluster: Cluster) {
@@ -77,6 +78,9 @@ export class FaultExecutor {
         this.#cluster.recordDisruption("process paused", [fault.node]);
         return this.#host(fault.node).pause(fault.durationMs);
       case "sick_node":
+        // Overlapping stalls would add up to a node that never runs, which can keep a small cluster from finishing.
+        if (this.#cluster.loop.nowMs < (this.#sickUntilMs.get(fault.node) ?? 0)) return;
+        this.#sickUntilMs.set(fault.node, this.#cluster.loop.nowMs + fault.durationMs);
         return this.#sicken(fault);
       case "wall_jump":
         this.#host(fault.node).hardwareClock.wallOffsetMs += fault.byMs;
