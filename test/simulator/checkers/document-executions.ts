@@ -154,7 +154,8 @@ function finalExpiryMs(run: Execution, { past, rules }: Write): number {
   for (const part of parts) {
     untilMs = Math.max(untilMs, part.lifetime.expiresAtMs);
     const joins = (each: Execution): boolean =>
-      each.earliestMs < untilMs || (mayShareOrigin(each, part) && rules.allows("clock skew"));
+      each.earliestMs < untilMs ||
+      ((mayShareOrigin(each, part) || mayBeDatedInto(part, each)) && rules.allows("clock skew"));
     for (const each of past.possible)
       if (each.request.kind === "renewal" ? shows(each, part) : joins(each)) parts.add(each);
   }
@@ -168,6 +169,17 @@ function finalExpiryMs(run: Execution, { past, rules }: Write): number {
 function mayShareOrigin(a: Execution, b: Execution): boolean {
   if (a.saw.has(b) || b.saw.has(a) || !mayCreate(a) || !mayCreate(b)) return false;
   return [...a.saw].some((read) => b.saw.has(read) && read.latestMs > a.earliestMs);
+}
+
+/**
+ * For the same reason, a creation can be dated after its own expiry, if cluster time has gone back by more than its TTL.
+ * It is then merged with the document that a concurrent update or renewal has kept alive until that date.
+ */
+function mayBeDatedInto(creation: Execution, other: Execution): boolean {
+  if (creation.saw.has(other) || other.saw.has(creation) || !mayCreate(creation) || isEnd(other))
+    return false;
+  const untilMs = creation.lifetime.expiresAtMs + MAX_CLOCK_SKEW_MS;
+  return [...creation.saw].some((read) => read !== creation && read.latestMs > untilMs);
 }
 
 function lossOf({ kind }: Effect): Finding["kind"] {
