@@ -14,6 +14,7 @@ import { AttemptCounter, type NumberedAttempt } from "./attempt-counter.ts";
 import { bucketAndKey } from "./bucket.ts";
 import { callNode } from "./client-link.ts";
 import { type Answer, type Command, get } from "./conditional-commands.ts";
+import { hasOnlyCorruptCopies } from "./observed-key.ts";
 
 export interface Request {
   readonly id: string;
@@ -164,13 +165,12 @@ export class ConditionalHistory {
    * client has been told of a write or a value, the faults must also exceed what the guarantees cover.
    */
   #mayBeReportedLost(): boolean {
-    const { exemptions, hosts } = this.#cluster;
-    if (!exemptions.wasCorrupted(this.key) || mergeAllReplicas(hosts, this.key) !== undefined) return false;
+    if (!hasOnlyCorruptCopies(this.#cluster, this.key)) return false;
     const wasWritten = this.requests
       .flatMap(({ attempts }) => attempts)
       .map(({ response }) => toAnswer(response?.result))
       .some((answer) => answer?.isChange === true || answer?.tagged?.text !== undefined);
-    return !wasWritten || exemptions.find(this.key, this.#spans()) !== undefined;
+    return !wasWritten || this.#cluster.exemptions.find(this.key, this.#spans()) !== undefined;
   }
 
   #spans(): { startMs: number; endMs: number }[] {

@@ -11,7 +11,7 @@ import { recordLimits } from "../../../node/core/version/limits.ts";
 import { isEmptyVectorClock } from "../../../node/core/version/vector-clock.ts";
 import { decodeContextClock } from "../checkers/contexts.ts";
 import { checkDocument } from "../checkers/documents.ts";
-import { readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
+import { mergeAllReplicas, readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import {
   type Attempt,
@@ -342,10 +342,18 @@ export class ObservedKey {
   }
 }
 
-/** A get that a healed cluster must serve. Resolves to undefined, and reports a violation, if it does not. */
+export function hasOnlyCorruptCopies({ exemptions, hosts }: Cluster, key: string): boolean {
+  return exemptions.wasCorrupted(key) && mergeAllReplicas(hosts, key) === undefined;
+}
+
+/**
+ * A get that a healed cluster must serve. Resolves to undefined, and reports a violation, if it does not.
+ * @param options `skipsLost` accepts `key_lost` for a key without an intact copy. The key's own history judges the loss.
+ */
 export async function readFromAllOwners(
   cluster: Cluster,
   key: string,
+  { skipsLost = false } = {},
 ): Promise<{ siblings: readonly VisibleSibling[]; span: Span } | undefined> {
   let reason = "";
   for (let attempt = 1; attempt <= FINAL_ATTEMPTS; attempt++) {
@@ -354,6 +362,7 @@ export async function readFromAllOwners(
     const options = { r, w: undefined, pr: r, pw: undefined, timeoutMs: FINAL_TIMEOUT_MS };
     const result = await execute(host.node!, { op: "get", ...bucketAndKey(key), requestId: "", options });
     if (result.kind === "read") return { siblings: result.siblings, span: spanOnAll(cluster, startMs) };
+    if (skipsLost && result.code === "key_lost" && hasOnlyCorruptCopies(cluster, key)) return undefined;
     reason = result.message;
     await cluster.sleep(3_000);
   }
