@@ -31,6 +31,18 @@ export const DAMAGE_MUTANTS: readonly Mutant[] = [
     edits: [{ file: CORRUPT_ROWS, search: 'copies === "discarded") return', replace: "false) return" }],
   },
   {
+    name: "repair_completes_replaced_row",
+    breaks: "a row becomes valid although a write in the writer's queue has discarded the copies in it",
+    script: "test/unit/node/adapters/sqlite/database.corruption.test.ts",
+    edits: [
+      {
+        file: "node/core/storage/client.ts",
+        search: "replacedRows: this.#replacedRows",
+        replace: "replacedRows: 1e9",
+      },
+    ],
+  },
+  {
     name: "loss_marker_read_as_absent",
     breaks: "a get of a lost key finds no value",
     edits: [

@@ -109,6 +109,20 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     expect(await harness.until(harness.store.partitionRoots(8))).to.deep.equal(before);
   });
 
+  for (const isSameBatch of [true, false])
+    it(`is not completed if a write has just replaced it in ${isSameBatch ? "the same" : "an earlier"} batch`, async () => {
+      closeAll();
+      corrupt("somewhere");
+      reopen();
+      const query = { ...keyNamed("cart"), want: "digest" } as const;
+      harness.store.coordinate(writeOf("cart", "newer"));
+      if (!isSameBatch) await harness.run("committed");
+      const completed = await harness.until(harness.store.completeRow(query.position, "keep"));
+      expect(completed).to.include({ kind: "failed" });
+      expect(await harness.until(harness.store.read(query))).to.include({ recovering: true });
+      expect(await harness.until(harness.store.completeRow(query.position, "keep"))).to.equal("partial");
+    });
+
   it("is kept when its replacement record is rejected", async () => {
     const { position } = keyNamed("cart");
     const result = await harness.until(
