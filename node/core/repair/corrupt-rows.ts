@@ -25,8 +25,10 @@ import { pullRecords, type PullResult, type RecordSyncDeps } from "./anti-entrop
  * Invariants:
  *
  * - A row stays partial (storage/rows.ts) until one attempt has merged the copies of all other owners, because a write
- *   that this node acknowledged may be on only one of them. If the row is corrupted again, the copies that it held are
- *   gone, and the attempt does not count.
+ *   that this node acknowledged may be on only one of them.
+ * - An attempt does not count if this node has discarded a corrupt row during it, because that row may have held a copy
+ *   or a new write. So most rows take two attempts: the first replaces the row, and the second completes it.
+ *   Example: the row receives one owner's copy and is corrupted again, and then another owner's older copy replaces it.
  * - A key is declared lost only after every owner that is not forgotten has responded without a copy.
  * - A loss marker is written only while the ring reports a loss in its partition. The loss behind a marker in any other
  *   partition has therefore been acknowledged, and the marker can be deleted.
@@ -58,8 +60,6 @@ interface CorruptRow {
   readonly wasReported: boolean;
   /** Set while the row waits for an owner that is down. It lists the other owners, whose copies have been stored. */
   fetchedFrom?: string;
-  /** What has become of the copies that the current attempt has stored in the row. */
-  copies: "none" | "stored" | "discarded";
 }
 
 export class CorruptRows {
@@ -101,18 +101,15 @@ export class CorruptRows {
       }
   }
 
-  /** Queues a corrupt or partial row. `isReplaced` means that a write has just discarded its corrupt content. */
-  found(position: Uint8Array, isReplaced: boolean): void {
+  found(position: Uint8Array): void {
     const name = position.join();
-    const queued = this.#rows.get(name);
-    if (isReplaced && queued?.copies === "stored") queued.copies = "discarded";
-    if (queued !== undefined) return;
+    if (this.#rows.has(name)) return;
     if (this.#rows.size >= MAX_ROWS)
       for (const [other, row] of this.#rows) if (row.fetchedFrom !== undefined) this.#rows.delete(other);
     if (this.#rows.size >= MAX_ROWS) return;
     const wasReported = isReportedDamaged(this.#deps.ring.current(), position);
     // Copied, because positions are views into messages.
-    this.#rows.set(name, { position: position.slice(), wasReported, copies: "none" });
+    this.#rows.set(name, { position: position.slice(), wasReported });
     // The first of several rows starts the timer, and those that follow shortly are repaired with it. A row
     // that is waiting for a retry must not delay new ones.
     if (this.#hasNewRows) return;
@@ -128,8 +125,8 @@ export class CorruptRows {
   async #attempt(): Promise<void> {
     this.#isRepairing = true;
     this.#hasNewRows = false;
-    const { ring, reportLoss } = this.#deps;
-    const initialRing = ring.current();
+    const { ring, reportLoss, merkle } = this.#deps;
+    const [initialRing, discards] = [ring.current(), merkle.discards()];
     await this.#repair();
     const damagedPartitions = [...this.#unreported];
     this.#unreported.clear();
@@ -137,7 +134,8 @@ export class CorruptRows {
     if (damagedPartitions.length + this.#incomplete.size > 0)
       await reportLoss({ damagedPartitions, incompletePartitions: [...this.#incomplete] });
     this.#isRepairing = false;
-    if (this.#hasNewRows || ring.current() !== initialRing) this.#schedule(FIRST_ATTEMPT_MS);
+    const hasChanged = ring.current() !== initialRing || merkle.discards() !== discards;
+    if (this.#hasNewRows || hasChanged) this.#schedule(FIRST_ATTEMPT_MS);
     else if (this.#rows.size + this.#incomplete.size > 0) this.#schedule(RETRY_MS);
   }
 
@@ -177,7 +175,7 @@ export class CorruptRows {
     const mustWait = peers.some((id) => !reachable.includes(id) && !isLeaving(id));
     const rows = queued.filter(({ fetchedFrom }) => !mustWait || fetchedFrom !== reachable.join());
     if (rows.length === 0) return;
-    for (const row of rows) row.copies = "none";
+    const discards = merkle.discards();
     const pulls = await Promise.all(reachable.map((peer) => this.#fetchFrom(peer, rows)));
     if (!pulls.every((pull) => pull !== undefined)) return;
     if (mustWait) return rows.forEach((row) => (row.fetchedFrom = reachable.join()));
@@ -187,8 +185,7 @@ export class CorruptRows {
     const replicas = ring.preferenceList(partition).owners.length;
     const minAbsent = Math.max(1, replicas - settings.writeQuorum + 1);
     const hasAskedAll = isOwner && reachable.length === peers.length && ring.current() === initialRing;
-    const complete = async ({ position, wasReported, copies }: CorruptRow): Promise<boolean> => {
-      if (copies === "discarded") return false;
+    const complete = async ({ position, wasReported }: CorruptRow): Promise<boolean> => {
       const isIn = (positions: readonly Uint8Array[]): boolean => positions.includes(position);
       const hasNoCopy = hasAskedAll && !pulls.some(({ stored }) => isIn(stored));
       const absent = pulls.filter(
@@ -197,7 +194,7 @@ export class CorruptRows {
       let action: CorruptRowAction = "keep";
       if (hasNoCopy && absent.length >= minAbsent) action = "drop";
       else if (hasNoCopy && isReportedDamaged(initialRing, position)) action = "mark";
-      const state = await merkle.completeRow(position, action);
+      const state = await merkle.completeRow(position, action, discards);
       if (typeof state !== "string") return false;
       if (state === "corrupt" && action === "keep" && isOwner) {
         if (hasNoCopy) this.#unreported.add(partition);
@@ -239,12 +236,8 @@ export class CorruptRows {
     };
     const client = new ExchangeClient(target, zeroCounters(), this.#deps);
     const positions = rows.map(({ position }) => position).sort(compareBytes);
-    const onStored = (position: Uint8Array): void => {
-      const row = rows.find((each) => each.position === position)!;
-      if (row.copies === "none") row.copies = "stored";
-    };
     try {
-      return await pullRecords(positions, client, this.#deps, { rewrite: true }, onStored);
+      return await pullRecords(positions, client, this.#deps, { rewrite: true });
     } catch (error) {
       if (!(error instanceof ExchangeAborted)) throw error;
       observer.event({ kind: "corrupt_rows_repair_failed", peerId: peer, reason: error.message });

@@ -28,7 +28,13 @@ export const DAMAGE_MUTANTS: readonly Mutant[] = [
     breaks:
       "a row that is corrupted again during its repair becomes valid without the copies that it has lost",
     script: "test/unit/node/core/repair/corrupt-rows.long.test.ts",
-    edits: [{ file: CORRUPT_ROWS, search: 'copies === "discarded") return', replace: "false) return" }],
+    edits: [
+      {
+        file: CORRUPT_ROWS,
+        search: "position, action, discards)",
+        replace: "position, action, merkle.discards())",
+      },
+    ],
   },
   {
     name: "repair_completes_replaced_row",
@@ -36,9 +42,9 @@ export const DAMAGE_MUTANTS: readonly Mutant[] = [
     script: "test/unit/node/adapters/sqlite/database.corruption.test.ts",
     edits: [
       {
-        file: "node/core/storage/client.ts",
-        search: "replacedRows: this.#replacedRows",
-        replace: "replacedRows: 1e9",
+        file: "node/core/storage/writer/group-commit.ts",
+        search: " || batch.data.hasDiscardedRows",
+        replace: "",
       },
     ],
   },

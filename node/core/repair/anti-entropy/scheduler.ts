@@ -154,9 +154,9 @@ export class AntiEntropy {
     this.#handlers.push(handler);
   }
 
-  /** Reports a local row that failed its checksum, so that it is fetched from a peer replica. See `CorruptRows.found`. */
-  corruptRowFound(position: Uint8Array, isReplaced = false): void {
-    this.#corruptRows.found(position, isReplaced);
+  /** Reports a local row that failed its checksum, so that it is fetched from a peer replica. */
+  corruptRowFound(position: Uint8Array): void {
+    this.#corruptRows.found(position);
   }
 
   /** Undefined unless this node is recovering or gaining partitions. */

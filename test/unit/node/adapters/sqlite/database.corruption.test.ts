@@ -84,6 +84,9 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     );
   }
 
+  const complete = (position: Uint8Array) =>
+    harness.store.completeRow(position, "keep", harness.store.discards());
+
   it("stays corrupt when the same record is stored again, because the writer already has it", async () => {
     corrupt("somewhere");
     expect(await readStatus()).to.equal("corrupt");
@@ -117,10 +120,10 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
       const query = { ...keyNamed("cart"), want: "digest" } as const;
       harness.store.coordinate(writeOf("cart", "newer"));
       if (!isSameBatch) await harness.run("committed");
-      const completed = await harness.until(harness.store.completeRow(query.position, "keep"));
+      const completed = await harness.until(complete(query.position));
       expect(completed).to.include({ kind: "failed" });
       expect(await harness.until(harness.store.read(query))).to.include({ recovering: true });
-      expect(await harness.until(harness.store.completeRow(query.position, "keep"))).to.equal("partial");
+      expect(await harness.until(complete(query.position))).to.equal("partial");
     });
 
   it("is kept when its replacement record is rejected", async () => {
@@ -278,7 +281,9 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     // The new row lacks what the dropped one had, so it is partial until the repair.
     const query = { ...keyNamed("cart"), want: "digest" } as const;
     expect(await harness.until(harness.store.read(query))).to.include({ recovering: true });
-    expect(await harness.until(harness.store.completeRow(query.position, "keep"))).to.equal("partial");
+    const early = await harness.until(harness.store.completeRow(query.position, "keep", 0));
+    expect(early).to.include({ kind: "failed" });
+    expect(await harness.until(complete(query.position))).to.equal("partial");
     expect(await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }))).to.deep.include({
       rowsChecked: 1,
       corrupt: [],

@@ -280,6 +280,32 @@ describe("a corrupt row whose latest write is on one other owner, which is down"
     expect(await key.get()).to.equal("new");
   });
 
+  it("needs that owner again if the row takes a write during its repair, and is then corrupted", async () => {
+    const key = await Key.start();
+    await key.put("old");
+    await key.cluster.settle();
+    const { context } = await key.read();
+    await key.corrupt(key.damaged);
+    const delayed: Message[] = [];
+    const stopDelaying = key.cluster.drop((message) => {
+      const isDelayed = message.endpoint === "anti_entropy.records" && message.isResponse;
+      if (isDelayed) delayed.push(message);
+      return isDelayed;
+    });
+    await key.read();
+    expect(await key.cluster.until(() => delayed.length >= 2, 30_000)).to.equal(true);
+    key.cluster.drop((message) => message.to === key.outdated && message.endpoint.includes("replicate"));
+    expect(await key.put("new", { context, options: { ...noOptions, pw: 2 } })).to.equal("written");
+    await key.cluster.settle();
+    key.current.crash();
+    const { data } = key.damaged.disk;
+    data.putRow({ ...data.rows.get(key.rowKey)!, record: encodeUtf8("junk") });
+    stopDelaying();
+    for (const message of delayed) message.deliver();
+    await key.cluster.advance(1_000);
+    expect(await key.get()).to.equal(REFUSED);
+  });
+
   it("is not swept if the outdated copy has expired", async () => {
     const key = await Key.start();
     await key.put("old", { timeToLive: { ttlMs: 5_000 } });

@@ -30,6 +30,7 @@ const batch = {
   hintRowsCorrupt: 0,
   validRows: [],
   partialRows: [],
+  hasDiscardedRows: false,
   areRowsRestored: false,
   bucketsLogged: [],
   retriesDropped: 0,
