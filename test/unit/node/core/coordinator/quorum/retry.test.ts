@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import type { TestNode } from "../../../../../support/virtual/cluster-harness.ts";
+import type { Message, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
 import { noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
 import { connect, type KeyClient, NONE, type Write } from "../../../../../support/virtual/key-client.ts";
 
@@ -251,5 +251,37 @@ describe("a retry whose read misses the first attempt that its coordinator has",
     expect(await client.values()).to.deep.equal(["a", "unseen"]);
     await client.write({ text: "next", context });
     expect(await client.values()).to.deep.equal(["next", "unseen"]);
+  });
+
+  it("returns no context that undoes a delete which only its own read has seen", async () => {
+    const client = await connect("sessions.lww", 5);
+    const { cluster, fallbacks } = client;
+    const nowMs = (): number => Math.floor(client.owners[0].core.clusterClock.nowMs());
+    /** Lets a node read the key for a write, and returns a function that delivers the write to its coordinator. */
+    const prepare = async (write: Write, via: TestNode) => {
+      let held: Message | undefined;
+      const stop = cluster.drop((message) => {
+        if (message.from === via && message.endpoint === "forward") held ??= message;
+        return message === held;
+      });
+      const result = client.send(write, via);
+      expect(await cluster.until(() => held !== undefined, 50)).to.equal(true);
+      stop();
+      return () => {
+        held!.deliver();
+        return cluster.run(result);
+      };
+    };
+    const login = { text: "in", requestId: "retried", firstSentMs: nowMs() };
+    const first = await prepare(login, fallbacks[0]!);
+    await cluster.advance(3);
+    await cluster.run(client.send({ firstSentMs: nowMs() }));
+    const retry = await prepare({ ...login, attempt: 2 }, fallbacks[1]!);
+    await first();
+    const { context } = await retry();
+    await cluster.settle();
+    expect(await client.values()).to.deep.equal([]);
+    await client.write({ text: "saved", context, firstSentMs: nowMs() });
+    expect(await client.values()).to.deep.equal([]);
   });
 });
