@@ -179,7 +179,9 @@ function mayBeDatedInto(creation: Execution, other: Execution): boolean {
   if (creation.saw.has(other) || other.saw.has(creation) || !mayCreate(creation) || isEnd(other))
     return false;
   const untilMs = creation.lifetime.expiresAtMs + MAX_CLOCK_SKEW_MS;
-  return [...creation.saw].some((read) => read !== creation && read.latestMs > untilMs);
+  return [...creation.saw].some(
+    (read) => read !== creation && read.latestMs > untilMs && other.lifetime.expiresAtMs > read.earliestMs,
+  );
 }
 
 function lossOf({ kind }: Effect): Finding["kind"] {
