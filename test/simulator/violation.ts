@@ -166,7 +166,7 @@ export type ViolationKind =
   | "anti_entropy_incomplete"
   /** A write was rejected as definitely not applied, but was applied. */
   | "rejected_write_applied"
-  /** I16: a record that was built or merged breaks one of its invariants (checkers/record-invariants.ts). */
+  /** I16: a record that was built or merged breaks one of its invariants (support/virtual/record-invariants.ts). */
   | "invalid_record"
   /** I17: a node replaced a record with one that lacks some of it. */
   | "row_regressed"
