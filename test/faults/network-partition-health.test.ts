@@ -27,7 +27,8 @@ describe("cluster: doctor and alerts distinguish a network partition from a dead
     const { status, summary, issues } = await untilHealth((health) => hasIssue(health, "network_partition"));
     expect(status).to.equal("degraded");
     expect(summary).to.match(/^All keys are available\. node-4 has been down for/);
-    assertRecommends(findIssue(issues, "node_down"), /fix the network if it is running/);
+    assertRecommends(findIssue(issues, "node_down"), /fix the network/i);
+    expect(findIssue(issues, "node_down").action).to.include("forget no node");
     assertRecommends(findIssue(issues, "network_partition"), /fix the network between them/i);
     expect(findIssue(issues, "network_partition").message).to.match(
       /^node-4 runs, but node-[123] cannot reach it\.$/,
