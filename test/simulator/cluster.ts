@@ -28,7 +28,7 @@ import { ExpiryChecker } from "./checkers/expiry.ts";
 import { ClaimChecker } from "./checkers/false-claims.ts";
 import { FeedCauses } from "./checkers/feed-causes.ts";
 import { GossipChecker } from "./checkers/gossip.ts";
-import type { KeyHistory, Span } from "./checkers/key-history.ts";
+import type { KeyHistory, Run, Span } from "./checkers/key-history.ts";
 import { HintChecker } from "./checkers/hints.ts";
 import { LostNodeChecker } from "./checkers/lost-nodes.ts";
 import { checkSwap, findRegression, MergeLawChecker } from "./checkers/merge-laws.ts";
@@ -346,9 +346,9 @@ export class Cluster {
   }
 
   /** Records that a node has executed a write. */
-  recordRun(key: string, writeId: string, node: NodeId, sinceMs: number, laterWrites?: string): void {
+  recordRun(key: string, writeId: string, node: NodeId, sinceMs: number, run: Omit<Run, keyof Span>): void {
     const write = this.histories.get(key)?.writes.findLast(({ id }) => id === writeId);
-    write?.runs.push({ ...this.spanOn([node], sinceMs), laterWrites });
+    write?.runs.push({ ...this.spanOn([node], sinceMs), ...run });
   }
 
   /** The owners that every running node is connected to, and considers up and fully recovered. */

@@ -2,7 +2,7 @@ import {
   earliestClockMs,
   type Effect,
   type Finding,
-  type Span,
+  type Run,
   type View,
   type Write,
 } from "./key-history.ts";
@@ -59,12 +59,12 @@ function promisedUntilMs(view: View, write: Write): number {
 }
 
 /**
- * Whether a node whose time was past `untilMs` has run an update that the write did not see. That update may have
- * created a document, which is dated after this one's expiry, and so replaces it as soon as the two meet.
+ * Whether a node whose time was past `untilMs` has created a document that the write did not see. That document is
+ * dated after this one's expiry, and so replaces it as soon as the two meet.
  */
 function mayMeetLaterCreation(view: View, write: Write, untilMs: number): boolean {
-  const isLate = (other: Write, { endMs, maxOffsetMs }: Span): boolean => {
-    if (endMs >= view.read.endMs || endMs + maxOffsetMs < untilMs) return false;
+  const isLate = (other: Write, { endMs, maxOffsetMs, hasBase }: Run): boolean => {
+    if (hasBase === true || endMs >= view.read.endMs || endMs + maxOffsetMs < untilMs) return false;
     const attempts = other.attempts.filter((each) => each.startMs <= endMs && endMs <= each.endMs);
     return !view.hasSeen(write, { ...other, attempts });
   };

@@ -133,7 +133,7 @@ export class ExecutionChecker {
         .all(unrecorded.key)
         .find((each) => each.writeId !== id && each.modifiedMs === modifiedMs - 1);
       const laterWrites = this.#laterWrites(unrecorded, read?.modifiedMs ?? replacedMs);
-      cluster.recordRun(unrecorded.key, id, unrecorded.node, unrecorded.guarantee.atMs, laterWrites);
+      cluster.recordRun(unrecorded.key, id, unrecorded.node, unrecorded.guarantee.atMs, { laterWrites });
     }
     const [attempt, other] = attempts;
     if (attempt === undefined || other !== undefined || hasNewRing(cluster, attempt.guarantee)) return;

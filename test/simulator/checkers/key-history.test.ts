@@ -156,6 +156,16 @@ describe("simulator: what a client would accept", () => {
     expect(verdict(checkDocument, puts, read(900, ["a", "b"]))).to.equal("delete_undone");
   });
 
+  it("lets a fast clock end a later document early only by creating one", () => {
+    const history = (hasBase: boolean) => {
+      const fast = write("a", 100, { kind: "update" }, [{ ...span(100, 9_000), writeOwners: 0 }]);
+      const runs = fast.runs.map((run) => ({ ...run, hasBase }));
+      return [{ ...fast, runs }, write("b", 200, { kind: "update" }, [{ expiresAtMs: 5_000 }])];
+    };
+    expect(verdict(checkDocument, history(false), read(900, ["a"]))).to.equal("clock skew, stale read");
+    expect(verdict(checkDocument, history(true), read(900, ["a"]))).to.equal("acknowledged_write_lost");
+  });
+
   it("lets a delete take a later update along only if that could miss it", () => {
     const update = (id: string, startMs: number, readOwners = 2): Write =>
       write(id, startMs, { kind: "update", effects: [{ kind: "increment", path: "/n/", token: id }] }, [

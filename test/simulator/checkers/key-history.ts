@@ -84,6 +84,8 @@ export interface Write extends Request {
 export interface Run extends Span {
   /** If the stamp dates it, identifies the puts and deletes that it has read and that can be later than the stamp. */
   readonly laterWrites?: string | undefined;
+  /** Whether it has changed a document that existed, and so has not created one. */
+  readonly hasBase?: boolean;
 }
 
 /** The time that a node spent on a request, and by how much its cluster time was ahead of virtual time meanwhile. */

@@ -158,13 +158,18 @@ export class DocumentHistory {
     );
     const { expiresAtMs, renewableUntilMs } = head.lifetime;
     let saw = new Set(this.#seenBy(record.vectorClock));
+    const hasBase = [...saw].some(
+      ({ request }) =>
+        result.shown.has(signatureOf(request)) && batch.every((each) => each.request !== request),
+    );
     for (const { dot, request, atMs } of batch) {
       if (this.#isComplete && dot.n > 1 && isNew({ dot: { ...dot, n: dot.n - 1 } })) {
         this.#isComplete = false;
         marks.hit("document with unnoticed executions");
       }
       const laterWrites = this.#laterWrites(request, saw);
-      if (request.kind !== "renewal") this.#cluster.recordRun(this.#key, request.id, node, atMs, laterWrites);
+      if (request.kind !== "renewal")
+        this.#cluster.recordRun(this.#key, request.id, node, atMs, { laterWrites, hasBase });
       if (request.kind !== "renewal" && this.#runsOf(request).length > 0) marks.hit("update executed twice");
       const latest = [...saw].filter(
         (each) => ![...saw].some((other) => other !== each && other.saw.has(each)),
