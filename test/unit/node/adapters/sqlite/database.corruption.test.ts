@@ -87,6 +87,12 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
   const complete = (position: Uint8Array) =>
     harness.store.completeRow(position, "keep", harness.store.discards());
 
+  /** A repair that began when the store was opened may have stored its copies in a row that has since been discarded. */
+  async function expectEarlierRepairRefused(): Promise<void> {
+    const completed = await harness.until(harness.store.completeRow(keyNamed("cart").position, "keep", 0));
+    expect(completed).to.include({ kind: "failed" });
+  }
+
   it("stays corrupt when the same record is stored again, because the writer already has it", async () => {
     corrupt("somewhere");
     expect(await readStatus()).to.equal("corrupt");
@@ -281,8 +287,7 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     // The new row lacks what the dropped one had, so it is partial until the repair.
     const query = { ...keyNamed("cart"), want: "digest" } as const;
     expect(await harness.until(harness.store.read(query))).to.include({ recovering: true });
-    const early = await harness.until(harness.store.completeRow(query.position, "keep", 0));
-    expect(early).to.include({ kind: "failed" });
+    await expectEarlierRepairRefused();
     expect(await harness.until(complete(query.position))).to.equal("partial");
     expect(await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 10 }))).to.deep.include({
       rowsChecked: 1,
@@ -348,6 +353,20 @@ describe("SqliteDatabase: a row corrupted on disk while the writer has it cached
     expect(await scrub()).to.be.greaterThan(0);
     expect(await readStatus()).to.equal("found");
     expect(await harness.until(harness.store.partitionRoots(256))).to.deep.equal(before);
+    await expectEarlierRepairRefused();
+  });
+
+  it("is restored to its correct position by a write of the key whose position it has", async () => {
+    closeAll();
+    const raw = new Sqlite(path);
+    raw.prepare("UPDATE record SET position = ?").run(keyNamed("other").position);
+    raw.close();
+    reopen();
+    expect((await harness.until(harness.store.coordinate(writeOf("other", "x")).durable)).kind).to.equal(
+      "ok",
+    );
+    expect(await siblings()).to.deep.equal([VALUE]);
+    await expectEarlierRepairRefused();
   });
 
   it("causes an event when the indexes are rebuilt", async () => {
