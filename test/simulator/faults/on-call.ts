@@ -49,7 +49,9 @@ export class OnCall {
   /** Waits until nothing is left to do, and reports a violation if the commands or the ring changes hang. */
   async finish(): Promise<void> {
     const cluster = this.#cluster;
-    const { hosts, loop, lostNodes } = cluster;
+    const { hosts, loop, lostNodes, scenario } = cluster;
+    // Some scenarios stretch the interval after which a node repeats a failed handoff, and a cutover can wait for that.
+    const limitMs = Math.max(STALL_LIMIT_MS, scenario.settings.handoffIntervalMs + 60_000);
     const first = lostNodes.latestRing(hosts)!;
     let [ring, sinceMs] = [first, loop.nowMs];
     while (!this.#isDone(ring)) {
@@ -57,7 +59,7 @@ export class OnCall {
       const latest = lostNodes.latestRing(hosts)!;
       if (latest.epoch !== ring.epoch) sinceMs = loop.nowMs;
       ring = latest;
-      if (loop.nowMs - sinceMs < STALL_LIMIT_MS && ring.epoch - first.epoch < MAX_EPOCHS) continue;
+      if (loop.nowMs - sinceMs < limitMs && ring.epoch - first.epoch < MAX_EPOCHS) continue;
       const { change } = ring;
       const state = change === null ? this.#lastResponse : `a ${change.type} stays in phase ${change.phase}`;
       return cluster.reportViolation("recovery_stuck", `in epoch ${ring.epoch}, ${state}`);
