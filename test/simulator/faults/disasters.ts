@@ -66,7 +66,9 @@ export class Disasters {
       const request = { ...bucketAndKey(PLANTED_KEYS[0]!), requestId: "", options: OPTIONS };
       const result = await execute(node!, { op: "get", ...request });
       cluster.marks.hit("forgotten node returned");
-      if (result.kind !== "failed" || result.code !== "no_ring")
+      // A node whose ring store is lost can find its data stale instead, and then gives that as its reason.
+      const code = node!.recovery.staleData.isStale ? "storage_failed" : "no_ring";
+      if (result.kind !== "failed" || result.code !== code)
         cluster.reportViolation("forgotten_node_served", `${id.slice(-2)} still accepts requests`);
     }
     for (const { id, disk } of cluster.hosts)
