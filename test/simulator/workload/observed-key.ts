@@ -197,7 +197,7 @@ export class ObservedKey {
   ): Promise<void> {
     const { verdicts, scenario } = this.#cluster;
     const { history, key } = this;
-    const final = await readFromAllOwners(this.#cluster, key);
+    const final = await readFromAllOwners(this.#cluster, key, { skipsLost: hasOnlyFailedWrites(history) });
     if (final === undefined) return;
     const read = this.#toRead(final.siblings, final.span, Infinity);
     this.#recordCauses();
@@ -342,13 +342,23 @@ export class ObservedKey {
   }
 }
 
+/**
+ * Whether a write may have been applied, but no client has been told of one or has read a value. A corrupt row cannot
+ * show that, so such a key may be reported as lost.
+ */
+export function hasOnlyFailedWrites({ writes, reads }: KeyHistory): boolean {
+  const mayBeApplied = writes.some(({ attempts }) => attempts.some(({ outcome }) => outcome === "unknown"));
+  return mayBeApplied && !writes.some(isAcknowledged) && reads.every(({ shown }) => shown.size === 0);
+}
+
 export function hasOnlyCorruptCopies({ exemptions, hosts }: Cluster, key: string): boolean {
   return exemptions.wasCorrupted(key) && mergeAllReplicas(hosts, key) === undefined;
 }
 
 /**
  * A get that a healed cluster must serve. Resolves to undefined, and reports a violation, if it does not.
- * @param options `skipsLost` accepts `key_lost` for a key without an intact copy. The key's own history judges the loss.
+ * @param options `skipsLost` accepts `key_lost` for a key without an intact copy. The caller must know that
+ * the loss is allowed, or is judged elsewhere.
  */
 export async function readFromAllOwners(
   cluster: Cluster,
