@@ -7,10 +7,12 @@ import io.dynamokv.Entry;
 import io.dynamokv.Operation;
 import io.dynamokv.Option;
 import io.dynamokv.Value;
+import io.dynamokv.Watch;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -20,28 +22,32 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicReference;
 
 /** The driver of the Java client. See test/support/clients/driver.ts. */
 public final class Driver {
   record Command(
       long id, String client, String[] endpoints, Long timeoutMs, String call, String bucket, String key, String value,
       String context, String ifMatch, boolean ifAbsent, boolean consistent, long holdMs, boolean cancelable,
-      boolean repeats, Long ttlSeconds) {}
+      boolean repeats, Long ttlSeconds, boolean binding, String caFile, String user, String password, int times) {}
 
   private static final Gson GSON = new Gson();
   private static final PrintStream OUT = new PrintStream(System.out, true, UTF_8);
   private static final Map<String, Driver> BY_CLIENT = new ConcurrentHashMap<>();
 
+  private final DynamoClient.Builder builder = DynamoClient.builder();
   private final DynamoClient db;
   private final Set<Thread> cancelable = new HashSet<>();
   private boolean isCanceled;
   private volatile DynamoException lastFailedWrite;
 
   private Driver(Command command) {
-    var builder = DynamoClient.builder();
-    if (command.endpoints.length == 0) builder.binding();
-    else builder.endpoints(command.endpoints);
+    if (command.binding || command.endpoints.length == 0) builder.binding();
+    if (command.endpoints.length > 0) builder.endpoints(command.endpoints);
+    if (command.caFile != null) builder.caFile(Path.of(command.caFile));
+    if (command.user != null) builder.credentials(command.user, command.password);
     if (command.timeoutMs != null) builder.timeout(Duration.ofMillis(command.timeoutMs));
     db = builder.build();
   }
@@ -55,8 +61,12 @@ public final class Driver {
     var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     for (String line; (line = input.readLine()) != null; ) {
       Command command = GSON.fromJson(line, Command.class);
-      Driver driver = BY_CLIENT.computeIfAbsent(command.client, name -> new Driver(command));
-      threads.execute(() -> driver.respond(command));
+      try {
+        Driver driver = BY_CLIENT.computeIfAbsent(command.client, name -> new Driver(command));
+        threads.execute(() -> driver.respond(command));
+      } catch (IllegalArgumentException refusal) {
+        OUT.println(GSON.toJson(Map.of("id", command.id, "error", describe(refusal))));
+      }
     }
     System.exit(0);
   }
@@ -70,12 +80,11 @@ public final class Driver {
     try {
       run(command, reply);
     } catch (DynamoException error) {
-      if (!Set.of("get", "lease").contains(command.call)) lastFailedWrite = error;
+      if (Set.of("put", "delete", "increment", "append").contains(command.call)) lastFailedWrite = error;
       reply.put("error",
           Map.of("code", error.code(), "maybeApplied", error.maybeApplied(), "message", error.getMessage()));
     } catch (IllegalArgumentException | InterruptedException error) {
-      String code = error instanceof InterruptedException ? "aborted" : "invalid_argument";
-      reply.put("error", Map.of("code", code, "maybeApplied", false, "message", error.toString()));
+      reply.put("error", describe(error));
     }
     synchronized (this) {
       cancelable.remove(Thread.currentThread());
@@ -109,10 +118,48 @@ public final class Driver {
         reply.put("token", lease.token());
         Thread.sleep(command.holdMs);
       }, options(command));
+      case "burst" -> burst(command);
+      case "watch" -> {
+        var values = new ArrayList<String>();
+        reply.put("values", values);
+        try (Watch watch = db.watch(bucket, key, error -> {})) {
+          for (Entry entry : watch) {
+            values.add(String.join(",", entry.siblings().stream().map(Value::text).toList()));
+            if (values.contains(command.value)) break;
+          }
+        }
+      }
+      case "list" -> {
+        var values = new ArrayList<String>();
+        reply.put("values", values);
+        db.keys(bucket, Option.prefix(key == null ? "" : key)).forEach(values::add);
+      }
+      case "print" -> reply.put("values", List.of(db.toString(), builder.toString()));
       case "cancel" -> cancel();
       case "close" -> BY_CLIENT.remove(command.client).db.close();
       default -> throw new IllegalStateException("unknown call " + command.call);
     }
+  }
+
+  private void burst(Command command) throws InterruptedException {
+    var start = new CountDownLatch(1);
+    var done = new CountDownLatch(command.times);
+    var failure = new AtomicReference<DynamoException>();
+    Runnable get = () -> {
+      try {
+        start.await();
+        db.get(command.bucket, command.key);
+      } catch (DynamoException error) {
+        failure.set(error);
+      } catch (InterruptedException impossible) {
+        throw new IllegalStateException(impossible);
+      }
+      done.countDown();
+    };
+    for (int i = 0; i < command.times; i++) new Thread(get).start();
+    start.countDown();
+    done.await();
+    if (failure.get() != null) throw failure.get();
   }
 
   private synchronized void cancel() {
@@ -128,6 +175,11 @@ public final class Driver {
     if (command.consistent) options.add(Option.consistent());
     if (command.ttlSeconds != null) options.add(Option.ttl(Duration.ofSeconds(command.ttlSeconds)));
     return options.toArray(Option[]::new);
+  }
+
+  private static Map<String, Object> describe(Exception error) {
+    String code = error instanceof InterruptedException ? "aborted" : "invalid_argument";
+    return Map.of("code", code, "maybeApplied", false, "message", error.toString());
   }
 
   private static void describe(Entry entry, Map<String, Object> reply) {

@@ -14,12 +14,15 @@ rm -rf "$driver" "$files"
 light="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 MAVEN_OPTS="$light ${MAVEN_OPTS:-}" mvn --batch-mode --quiet --file client/java clean compile \
   dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$PWD/$files/lib"
+# For test/contract/java.ts.
+MAVEN_OPTS="$light ${MAVEN_OPTS:-}" mvn --batch-mode --quiet --file client/java dependency:copy \
+  -Dartifact=com.fasterxml.jackson.core:jackson-annotations:2.21 -DoutputDirectory="$PWD/$files/test-lib"
 cp -R client/java/target/classes "$files/classes"
-javac -cp "$files/classes:$files/lib/*" -d "$files/classes" test/contract/drivers/java/Driver.java
+javac -cp "$files/classes:$files/lib/*" -d "$files/driver" test/contract/drivers/java/Driver.java
 
 cat >"$driver" <<SCRIPT
 #!/bin/sh
-exec java $light -Xmx256m -cp "\$0-files/classes:\$0-files/lib/*" Driver
+exec java $light -Xmx256m -cp "\$0-files/driver:\$0-files/classes:\$0-files/lib/*" Driver
 SCRIPT
 chmod +x "$driver"
 echo "$sources" >"$files/sources"

@@ -1,5 +1,6 @@
 package io.dynamokv;
 
+import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import java.util.function.BooleanSupplier;
@@ -9,6 +10,9 @@ import okhttp3.Headers;
 
 /** What the application has asked for, and the state that all its attempts share. One thread uses it at a time. */
 final class Call<T> {
+  /** Each kind has its own queue, connections and retry budget, so that it cannot starve the others. */
+  enum Kind { ORDINARY, LEASE, WATCH }
+
   final String id = UUID.randomUUID().toString();
   final String method;
   /** The path and the query, to which an attempt appends {@code timeout_ms}. */
@@ -19,7 +23,14 @@ final class Call<T> {
   /** Gets a response with a status below 400, and returns null or throws unless a node would have sent it. */
   final Function<Reply, T> parser;
 
-  /** For all attempts together. */
+  Kind kind = Kind.ORDINARY;
+  /** Whether it is sent at once, however many calls are in flight. A watch always is. */
+  boolean skipsQueue;
+  /** The endpoints to try first, unless they are being avoided. */
+  List<String> preferred = List.of();
+  /** The endpoint that has returned the result. Null until then. */
+  String servedBy;
+  /** For all attempts together, from when the call leaves the queue. */
   long timeoutMs;
   /** How long a node may wait for a change before it responds. That time does not count toward the timeout. */
   long waitMs;

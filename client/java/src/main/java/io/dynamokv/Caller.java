@@ -6,11 +6,13 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
 import java.util.ArrayList;
+import java.util.EnumMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 import okhttp3.Headers;
 import okhttp3.Request;
@@ -27,66 +29,91 @@ final class Caller {
   private static final long MIN_ATTEMPT_MS = 50;
   private static final long MIN_BACKOFF_MS = 20;
   private static final long MAX_BACKOFF_MS = 1_000;
-  private static final double MAX_TOKENS = 200;
   private static final double TOKENS_PER_CALL = 0.1;
   /** How often a wait checks whether its call has been canceled, or the client closed. */
   private static final long CHECK_MS = 50;
+  /** The same in the queue, where thousands of threads may wait. An interrupt is still noticed at once. */
+  private static final long QUEUE_CHECK_MS = 1_000;
 
   private final Endpoints endpoints;
   private final Connections connections;
   private final ClusterClock clock = new ClusterClock();
+  private final Map<Call.Kind, CallQueue> queues = new EnumMap<>(Call.Kind.class);
+  private final Map<Call.Kind, RetryBudget> budgets = new EnumMap<>(Call.Kind.class);
+  private final long queueTimeoutMs;
   private final Supplier<String> login;
   private volatile String authorization;
   private volatile boolean isClosed;
-  /** The retry budget (rule 8). */
-  private double tokens = MAX_TOKENS;
 
-  Caller(Binding binding) {
+  /** The binding's endpoints are the results of {@link Endpoints#parse}. */
+  Caller(Binding binding, int maxConcurrency, long queueTimeoutMs) {
     endpoints = new Endpoints(binding.endpoints());
-    connections = new Connections(endpoints.urls, binding.caFile());
+    connections = new Connections(binding.caFile());
+    for (var kind : Call.Kind.values()) {
+      queues.put(kind, new CallQueue(kind == Call.Kind.WATCH ? Integer.MAX_VALUE : maxConcurrency));
+      budgets.put(kind, new RetryBudget());
+    }
+    this.queueTimeoutMs = queueTimeoutMs;
     login = binding.login();
     authorization = login.get();
   }
 
   /** Throws DynamoException. A call that has failed can be passed again, and then continues its attempts. */
   <T> T execute(Call<T> call) {
-    addTokens(TOKENS_PER_CALL);
-    return new Run<>(call).finish();
+    if (call.skipsQueue) return new Run<>(call).finish();
+    CallQueue queue = queues.get(call.kind);
+    CountDownLatch turn = queue.enter();
+    try {
+      if (await(turn, monotonicMs() + queueTimeoutMs, QUEUE_CHECK_MS, call.isCanceled)) return new Run<>(call).finish();
+      if (isAborted(call.isCanceled)) throw notSent(call, "aborted", whyAborted());
+      throw notSent(call, "client_busy", "the call was not sent within " + queueTimeoutMs + " ms (" + queue
+          + "); make fewer concurrent calls, or raise the builder's queueTimeout");
+    } finally {
+      queue.leave(turn);
+    }
   }
 
   /** Returns false, and early, if the thread is interrupted or the client closed. */
   boolean pause(long durationMs) {
-    await(new CountDownLatch(1), monotonicMs() + durationMs, null);
-    return !isAborted(null);
+    return pause(durationMs, () -> false);
+  }
+
+  boolean pause(long durationMs, BooleanSupplier isCanceled) {
+    await(new CountDownLatch(1), monotonicMs() + durationMs, CHECK_MS, isCanceled);
+    return !isAborted(isCanceled);
   }
 
   void close() {
     isClosed = true;
-    endpoints.urls.forEach(connections::closeIdle);
+    connections.closeAllIdle();
+  }
+
+  boolean isClosed() {
+    return isClosed;
   }
 
   /** Exponential, with full jitter, so that clients do not retry in lockstep. */
   static long backoffMs(int retry) {
-    return ThreadLocalRandom.current().nextLong(Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS << retry) + 1);
+    return ThreadLocalRandom.current().nextLong(Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS << Math.min(retry, 16)) + 1);
   }
 
-  /** Returns false, and changes nothing, if the budget would become negative. */
-  private synchronized boolean addTokens(double amount) {
-    if (tokens + amount < 0) return false;
-    tokens = Math.min(MAX_TOKENS, tokens + amount);
-    return true;
+  private static DynamoException notSent(Call<?> call, String code, String message) {
+    return new DynamoException(code, message, null, call.attempt > 1, call, null);
   }
 
-  /** The call may be null. */
-  private boolean isAborted(Call<?> call) {
-    return isClosed || Thread.currentThread().isInterrupted() || (call != null && call.isCanceled.getAsBoolean());
+  private boolean isAborted(BooleanSupplier isCanceled) {
+    return isClosed || Thread.currentThread().isInterrupted() || isCanceled.getAsBoolean();
+  }
+
+  private String whyAborted() {
+    return isClosed ? "the client is closed" : "the call was canceled";
   }
 
   /** Returns whether the latch has opened in time. It preserves an interrupt. */
-  private boolean await(CountDownLatch latch, long untilMs, Call<?> call) {
+  private boolean await(CountDownLatch latch, long untilMs, long checkMs, BooleanSupplier isCanceled) {
     try {
-      while (!isAborted(call) && monotonicMs() < untilMs)
-        if (latch.await(Math.min(CHECK_MS, untilMs - monotonicMs()), MILLISECONDS)) break;
+      while (!isAborted(isCanceled) && monotonicMs() < untilMs)
+        if (latch.await(Math.min(checkMs, untilMs - monotonicMs()), MILLISECONDS)) break;
     } catch (InterruptedException interrupt) {
       Thread.currentThread().interrupt();
     }
@@ -96,6 +123,7 @@ final class Caller {
   /** One execution of a call. */
   private final class Run<T> {
     private final Call<T> call;
+    private final RetryBudget budget;
     private final List<String> tried = new ArrayList<>();
     /** The endpoints whose node errors were retried, and the tokens that those retries took. */
     private final List<String> suspects = new ArrayList<>();
@@ -109,13 +137,15 @@ final class Caller {
 
     Run(Call<T> call) {
       this.call = call;
+      budget = budgets.get(call.kind);
       deadlineMs = monotonicMs() + call.timeoutMs;
       maybeApplied = call.attempt > 1;
     }
 
     T finish() {
+      budget.add(TOKENS_PER_CALL);
       for (int restamps = 0; ; ) {
-        String endpoint = endpoints.pick(tried, attemptMs());
+        String endpoint = endpoints.pick(call.preferred, tried, attemptMs());
         try {
           // Rule 3.
           if (call.isWrite() && call.attempt == 1) call.firstSentMs = clusterTimeMs(endpoint);
@@ -123,6 +153,7 @@ final class Caller {
           endpoints.markUp(endpoint);
           blameSuspects(endpoint);
           if (call.isWrite()) call.attempt++;
+          call.servedBy = endpoint;
           return result;
         } catch (Failure failure) {
           if (failure.reply != null && !failure.isRetriable()) blameSuspects(endpoint);
@@ -151,12 +182,12 @@ final class Caller {
       if (!hasUntried && !mayBeBalanced) waitMs = Math.max(waitMs, failure.retryAfterMs());
       boolean isFree = !counts || failure.isUnavailable()
           || (failure.isNodeError() && endpoints.isSuspect(endpoint) && endpoints.hasHealthy(tried));
-      if (!hasTimeAfter(waitMs) || !(isFree || addTokens(-1))) return false;
+      if (!hasTimeAfter(waitMs) || !(isFree || budget.add(-1))) return false;
       if (failure.isNodeError() && !failure.isUnavailable()) {
         suspects.add(endpoint);
         if (!isFree) refund++;
       }
-      await(new CountDownLatch(1), monotonicMs() + waitMs, call);
+      pause(waitMs, call.isCanceled);
       // On a busy machine, the pause can take much longer than requested.
       if (!hasTimeAfter(0)) return false;
       if (counts) retries++;
@@ -176,7 +207,7 @@ final class Caller {
     /** Rules 7 and 8: the call has been served, so its earlier errors were those of single nodes. */
     private void blameSuspects(String servedBy) {
       for (String endpoint : suspects) if (!endpoint.equals(servedBy)) endpoints.markDown(endpoint, false);
-      addTokens(refund);
+      budget.add(refund);
       suspects.clear();
       refund = 0;
     }
@@ -220,11 +251,11 @@ final class Caller {
     }
 
     private Reply exchange(Call<?> request, String endpoint, String sentLogin) throws Failure {
-      if (isAborted(call)) throw aborted(false);
+      if (isAborted(call.isCanceled)) throw aborted(false);
       long timeoutMs = attemptMs();
       long sentMs = monotonicMs();
-      var exchange = connections.start(endpoint, toHttp(request, endpoint, sentLogin, timeoutMs));
-      boolean isDone = await(exchange.done, sentMs + timeoutMs + request.waitMs, call);
+      var exchange = connections.start(endpoint, call.kind, toHttp(request, endpoint, sentLogin, timeoutMs));
+      boolean isDone = await(exchange.done, sentMs + timeoutMs + request.waitMs, CHECK_MS, call.isCanceled);
       // Rule 4.
       if (!isDone) exchange.cancel();
       deadlineMs += Math.min(request.waitMs, monotonicMs() - sentMs);
@@ -235,11 +266,15 @@ final class Caller {
         return reply;
       }
       boolean mayHaveArrived = request.isWrite() && exchange.isSent;
-      if (isAborted(call)) throw aborted(mayHaveArrived);
+      if (isAborted(call.isCanceled)) throw aborted(mayHaveArrived);
       // Behind a load balancer, other connections may lead to the same node, and each would use up an attempt.
-      if (exchange.isSent) connections.closeIdle(endpoint);
+      if (exchange.isSent) connections.closeIdle(endpoint, call.kind);
       endpoints.markDown(endpoint, !isDone);
       if (!isDone) throw new Failure("timeout", endpoint + " did not respond in time", null, mayHaveArrived, null);
+      if (exchange.error instanceof Connections.ResponseTooLarge tooLarge) {
+        String message = endpoint + " returned " + tooLarge.getMessage() + "; is it a DynamoKV node?";
+        throw new Failure("invalid_response", message, null, mayHaveArrived, null);
+      }
       String code = exchange.isSent ? "connection_lost" : "unreachable";
       throw new Failure(code, endpoint + ": " + exchange.error, exchange.error, mayHaveArrived, null);
     }
@@ -258,8 +293,7 @@ final class Caller {
     }
 
     private Failure aborted(boolean mayHaveArrived) {
-      String message = isClosed ? "the client is closed" : "the call was canceled";
-      return new Failure("aborted", message, null, mayHaveArrived, null);
+      return new Failure("aborted", whyAborted(), null, mayHaveArrived, null);
     }
 
     private DynamoException toException(Failure last) {
@@ -302,7 +336,7 @@ final class Caller {
     }
 
     boolean isRetriable() {
-      return reply == null ? !code.equals("aborted") : reply.status() >= 500 || reply.status() == 429;
+      return DynamoException.isRetriable(code, reply);
     }
 
     /** Whether the error may be that of one node, such as one without peers. It may also be that of the cluster. */
@@ -322,8 +356,7 @@ final class Caller {
     }
 
     long retryAfterMs() {
-      String seconds = reply == null ? "" : reply.header("Retry-After");
-      return seconds.matches("\\d{1,9}") ? 1_000 * Long.parseLong(seconds) : 0;
+      return reply == null ? 0 : reply.retryAfterMs();
     }
   }
 }

@@ -11,11 +11,11 @@ import java.nio.channels.SocketChannel;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Collections;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.WeakHashMap;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executors;
 import javax.net.SocketFactory;
@@ -34,23 +34,28 @@ import okhttp3.Response;
  * socket or resolves a name would notice neither an interrupt nor its deadline.
  */
 final class Connections {
-  private static final int MAX_IDLE_CONNECTIONS = 64;
   /** A node closes an idle connection after 60 seconds. */
   private static final int MAX_IDLE_SECONDS = 50;
+  /** Fits siblings of 16 MiB in base64, with headroom. */
+  private static final long MAX_RESPONSE_BYTES = 64 << 20;
 
-  private final Map<String, OkHttpClient> clients = new HashMap<>();
+  private record Pool(String endpoint, Call.Kind kind) {}
+
+  private final OkHttpClient shared;
+  private final Map<Pool, OkHttpClient> clients = new ConcurrentHashMap<>();
   private final Set<Connection> used = Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
 
   /** Without a CA file, it trusts the JVM's CAs. */
-  Connections(List<String> endpoints, Path caFile) {
+  Connections(Path caFile) {
     var dispatcher = new Dispatcher(Executors.newCachedThreadPool(task -> {
       var thread = new Thread(task, "dynamokv-request");
       thread.setDaemon(true);
       return thread;
     }));
-    // The callers' threads are the limit. A request that waited in a queue here would look like a silent node.
+    // CallQueue is the limit. A request that waited in a queue here would look like a silent node.
     dispatcher.setMaxRequests(Integer.MAX_VALUE);
     dispatcher.setMaxRequestsPerHost(Integer.MAX_VALUE);
+    // Connecting needs no timeout, because OkHttp also tries the next address of a name after 250 ms.
     var builder = new OkHttpClient.Builder()
         .dispatcher(dispatcher)
         .protocols(List.of(Protocol.HTTP_1_1))
@@ -60,21 +65,27 @@ final class Connections {
         .writeTimeout(Duration.ZERO)
         .addNetworkInterceptor(chain -> chain.request().tag(Exchange.class).transmit(chain));
     if (caFile != null) new CaFile(caFile).configure(builder);
-    OkHttpClient shared = builder.build();
-    for (String endpoint : endpoints) {
-      var pool = new ConnectionPool(MAX_IDLE_CONNECTIONS, MAX_IDLE_SECONDS, SECONDS);
-      clients.put(endpoint, shared.newBuilder().connectionPool(pool).build());
-    }
+    shared = builder.build();
   }
 
-  Exchange start(String endpoint, Request.Builder request) {
-    var exchange = new Exchange(clients.get(endpoint), request);
+  Exchange start(String endpoint, Call.Kind kind, Request.Builder request) {
+    var exchange = new Exchange(client(endpoint, kind), request);
     exchange.enqueue();
     return exchange;
   }
 
-  void closeIdle(String endpoint) {
-    clients.get(endpoint).connectionPool().evictAll();
+  void closeIdle(String endpoint, Call.Kind kind) {
+    client(endpoint, kind).connectionPool().evictAll();
+  }
+
+  void closeAllIdle() {
+    for (OkHttpClient client : clients.values()) client.connectionPool().evictAll();
+  }
+
+  /** A pool needs no size of its own, because it has no more connections than it recently had requests in flight. */
+  private OkHttpClient client(String endpoint, Call.Kind kind) {
+    return clients.computeIfAbsent(new Pool(endpoint, kind), pool ->
+        shared.newBuilder().connectionPool(new ConnectionPool(Integer.MAX_VALUE, MAX_IDLE_SECONDS, SECONDS)).build());
   }
 
   /** One request and its outcome. */
@@ -116,7 +127,13 @@ final class Connections {
       if (!used.add(connection) && hasEnded(connection.socket().getChannel())) throw new StaleConnection();
       isSent = true;
       try (Response response = chain.proceed(chain.request())) {
-        reply = new Reply(response.code(), response.headers(), response.body().bytes());
+        var body = response.body();
+        if (body.contentLength() > MAX_RESPONSE_BYTES || body.source().request(MAX_RESPONSE_BYTES + 1)) {
+          // Otherwise closing the response would read on, to save the connection.
+          chain.call().cancel();
+          throw new ResponseTooLarge();
+        }
+        reply = new Reply(response.code(), response.headers(), body.bytes());
         return response.newBuilder().code(200).build();
       } catch (IOException cause) {
         error = cause;
@@ -158,6 +175,14 @@ final class Connections {
     }
     channel.close();
     return true;
+  }
+
+  static final class ResponseTooLarge extends IOException {
+    private static final long serialVersionUID = 1;
+
+    ResponseTooLarge() {
+      super("a response of more than " + (MAX_RESPONSE_BYTES >> 20) + " MiB");
+    }
   }
 
   private static final class StaleConnection extends ProtocolException {

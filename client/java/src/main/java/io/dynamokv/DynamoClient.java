@@ -1,5 +1,6 @@
 package io.dynamokv;
 
+import java.lang.System.Logger.Level;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
@@ -7,8 +8,10 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 import okhttp3.OkHttpClient;
 
 /**
@@ -33,7 +36,11 @@ public final class DynamoClient implements AutoCloseable {
   private final long timeoutMs;
 
   private DynamoClient(Builder builder) {
-    caller = new Caller(new Binding(builder.endpoints, builder.caFile, builder.login));
+    boolean hasCa = builder.caFile != null;
+    // A binding has a CA whether the application wants it or not, so it does not rule out the application's endpoints.
+    boolean allowsHttp = !hasCa || (builder.isCaFromBinding && !builder.areEndpointsFromBinding);
+    var settings = new Binding(Endpoints.parse(builder.endpoints, hasCa, allowsHttp), builder.caFile, builder.login);
+    caller = new Caller(settings, builder.maxConcurrency, builder.queueTimeoutMs);
     timeoutMs = builder.timeoutMs;
   }
 
@@ -123,10 +130,44 @@ public final class DynamoClient implements AutoCloseable {
     return new Document(target, Option.collect("document", STORE + " ifExists", options));
   }
 
+  /** The same as the other {@code watch}, but it logs a warning for each error after which it tries again. */
+  public Watch watch(String bucket, String key, Option... options) {
+    var log = System.getLogger(Watch.class.getName());
+    String message = "the watch of {0}/{1} may be out of date: {2}";
+    return watch(bucket, key, error -> log.log(Level.WARNING, message, bucket, key, error.getMessage()), options);
+  }
+
   /**
-   * Waits until no one else holds the key's lease, runs the work in this thread, and releases the lease. If the lease
-   * is lost meanwhile, the thread is interrupted. A lease is not reentrant. The only options are {@code ttl}, by
-   * default 10 seconds, and {@code maxWait}, by default twice the TTL.
+   * Follows a key: the result yields its entry, and then the latest one after each change. A missing key is an entry
+   * without values. The {@code timeout} is that of each request, apart from its wait for a change.
+   *
+   * @param onError gets each error after which the watch tries again, in the thread that iterates. Until a request
+   *     succeeds, changes go unnoticed.
+   */
+  public Watch watch(String bucket, String key, Consumer<DynamoException> onError, Option... options) {
+    Objects.requireNonNull(onError, "onError");
+    return new Watch(key(bucket, key), onError, Option.collect("watch", READ, options));
+  }
+
+  /**
+   * Lists the keys of a bucket, each once and in no particular order. The stream fetches a page whenever it needs one,
+   * and holds nothing in between, so it need not be closed. A full listing reads every key in the store, whatever the
+   * bucket and the prefix. The only options are {@code prefix}, {@code r} and {@code timeout}, which is for each page.
+   *
+   * <p>If the stream has left out a key, it throws {@link DynamoException} after it has yielded all the others: {@code
+   * key_lost} if the key has no intact copy, and {@code unreadable_value} if its name is not UTF-8.
+   */
+  public Stream<String> keys(String bucket, Option... options) {
+    return new Listing(caller, timeoutMs, bucket, Option.collect("keys", "timeout r prefix", options)).stream();
+  }
+
+  /**
+   * Waits until no one else holds the key's lease, runs the work in this thread, and releases the lease. Those that
+   * have waited longest tend to get it first. A lease is not reentrant. The only options are {@code ttl}, by default 10
+   * seconds, and {@code maxWait}, by default twice the TTL.
+   *
+   * <p>If the lease is lost during the work, the thread is interrupted. That interrupt is cleared when the work has
+   * ended, unless the thread was also interrupted from elsewhere, or the client was closed.
    *
    * @throws DynamoException {@code lease_held} if the wait was in vain, and {@code lease_lost} if the work did not have
    *     the lease throughout
@@ -162,7 +203,7 @@ public final class DynamoClient implements AutoCloseable {
     return new OkHttpClient.Builder().addInterceptor(new GeneratedCalls(caller, timeoutMs)).build();
   }
 
-  /** Closes the connections. Leases are lost, and pending and later calls fail with {@code aborted}. */
+  /** Closes the connections. Leases are lost, watches end, and pending and later calls fail with {@code aborted}. */
   @Override
   public void close() {
     caller.close();
@@ -183,7 +224,11 @@ public final class DynamoClient implements AutoCloseable {
     private List<String> endpoints = List.of();
     private Path caFile;
     private Supplier<String> login = () -> null;
+    private boolean areEndpointsFromBinding;
+    private boolean isCaFromBinding;
     private long timeoutMs = 5_000;
+    private int maxConcurrency = 64;
+    private long queueTimeoutMs = 30_000;
 
     private Builder() {}
 
@@ -207,18 +252,29 @@ public final class DynamoClient implements AutoCloseable {
       endpoints = binding.endpoints();
       caFile = binding.caFile();
       login = binding.login();
+      areEndpointsFromBinding = true;
+      isCaFromBinding = true;
       return this;
     }
 
-    /** The client ports of nodes, such as {@code http://127.0.0.1:8081}, or a proxy, whose URL may have a path. */
+    /**
+     * The client ports of nodes, such as {@code http://127.0.0.1:8081}, or a proxy, whose URL may have a path. Without
+     * a scheme, an endpoint uses https if there is a CA, and otherwise http. The CA of a binding does not apply to the
+     * http endpoints that are given here.
+     */
     public Builder endpoints(String... urls) {
       endpoints = List.of(urls);
+      areEndpointsFromBinding = false;
       return this;
     }
 
-    /** A PEM file with the CAs to trust instead of the JVM's. It is read for each new connection. */
+    /**
+     * A PEM file with the CAs to trust instead of the JVM's. It is read for each new connection. With it, an http
+     * endpoint is refused.
+     */
     public Builder caFile(Path file) {
       caFile = Objects.requireNonNull(file, "file");
+      isCaFromBinding = false;
       return this;
     }
 
@@ -228,13 +284,33 @@ public final class DynamoClient implements AutoCloseable {
       return this;
     }
 
-    /** The time for all attempts of a call together. The default is five seconds. */
+    /** The time for all attempts of a call together, from when it leaves the queue. The default is five seconds. */
     public Builder timeout(Duration timeout) {
       timeoutMs = Option.millis(timeout, 1);
       return this;
     }
 
-    /** Connections are opened on first use. */
+    /**
+     * How many calls may be in flight. The others wait in a queue, in order. The default is 64. Watches and leases do
+     * not count, and do not wait for those calls.
+     */
+    public Builder maxConcurrency(int calls) {
+      if (calls < 1) throw new IllegalArgumentException("maxConcurrency must be at least 1, not " + calls);
+      maxConcurrency = calls;
+      return this;
+    }
+
+    /** How long a call may wait in the queue before it fails with {@code client_busy}. The default is 30 seconds. */
+    public Builder queueTimeout(Duration timeout) {
+      queueTimeoutMs = Option.millis(timeout, 0);
+      return this;
+    }
+
+    /**
+     * Connections are opened on first use.
+     *
+     * @throws IllegalArgumentException if an endpoint or the CA file is invalid
+     */
     public DynamoClient build() {
       return new DynamoClient(this);
     }

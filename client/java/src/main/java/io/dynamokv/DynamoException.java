@@ -2,6 +2,7 @@ package io.dynamokv;
 
 import java.time.Instant;
 import java.util.Optional;
+import java.util.Set;
 
 /**
  * A call has failed. After a write, {@link #maybeApplied} tells whether it may have been stored anyway.
@@ -35,6 +36,12 @@ public final class DynamoException extends RuntimeException {
     this.reply = reply;
   }
 
+  /** Whether another attempt may succeed. The reply is null if there was none. */
+  static boolean isRetriable(String code, Reply reply) {
+    if (reply == null) return Set.of("unreachable", "connection_lost", "timeout").contains(code);
+    return reply.status() >= 500 || reply.status() == 429;
+  }
+
   /**
    * A node's error code (docs/reference/http-api.md), or one of these:
    *
@@ -42,10 +49,11 @@ public final class DynamoException extends RuntimeException {
    *   <li>{@code unreachable}: no connection could be established
    *   <li>{@code connection_lost}: the connection ended before the response
    *   <li>{@code timeout}: the deadline has passed
+   *   <li>{@code client_busy}: the call has waited too long in the client's queue, and was not sent
    *   <li>{@code aborted}: the thread was interrupted, and still is, or the client was closed
    *   <li>{@code server_error}: a 5xx status that is not from a node
-   *   <li>{@code invalid_response}: any other response that is not from a node
-   *   <li>{@code unreadable_value}: the value is not the text or JSON that was asked for
+   *   <li>{@code invalid_response}: any other response that is not from a node, such as one of more than 64 MiB
+   *   <li>{@code unreadable_value}: the value is not the text or JSON that was asked for, or a listed key is not UTF-8
    *   <li>{@code siblings_unresolved}: the key has several values, which need merging
    *   <li>{@code lease_held}: another holder has not released the lease in time
    *   <li>{@code lease_lost}: the lease has ended before the work

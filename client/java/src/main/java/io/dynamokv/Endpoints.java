@@ -35,25 +35,48 @@ final class Endpoints {
   /** It starts at random, so that clients do not all begin with the same node. */
   private int turn = ThreadLocalRandom.current().nextInt();
 
+  /** Takes the results of {@link #parse}. */
   Endpoints(List<String> endpoints) {
-    if (endpoints.isEmpty()) throw new IllegalArgumentException("no endpoints; call endpoints() or binding()");
-    for (String text : endpoints) {
-      HttpUrl url = HttpUrl.parse(text.contains("://") ? text : "http://" + text);
-      if (url == null || url.query() != null || url.fragment() != null || !url.username().isEmpty())
-        throw new IllegalArgumentException("invalid endpoint \"" + text + "\"; expected http://host:port");
-      health.put(url.toString().replaceAll("/+$", ""), new Health());
-    }
+    for (String url : endpoints) health.put(url, new Health());
     urls = List.copyOf(health.keySet());
   }
 
   /**
+   * Checks the endpoints, and completes them to URLs. An error quotes none that is invalid, because it may have a
+   * password in it, or a part of one if a list was split at a comma.
+   *
+   * @param hasCa makes https the default scheme
+   * @param allowsHttp false if the application has asked for TLS
+   */
+  static List<String> parse(List<String> endpoints, boolean hasCa, boolean allowsHttp) {
+    if (endpoints.isEmpty()) throw new IllegalArgumentException("no endpoints; call endpoints() or binding()");
+    if (endpoints.stream().anyMatch(text -> text.contains("@")))
+      throw new IllegalArgumentException("an endpoint cannot have a user or a password in it; call credentials(), or"
+          + " set DYNAMOKV_USER and DYNAMOKV_PASSWORD");
+    var urls = new ArrayList<String>();
+    for (String text : endpoints) {
+      HttpUrl url = HttpUrl.parse(text.contains("://") ? text : (hasCa ? "https://" : "http://") + text);
+      if (url == null || url.query() != null || url.fragment() != null)
+        throw new IllegalArgumentException("endpoint %d of %d is invalid; expected http(s)://host:port"
+            .formatted(urls.size() + 1, endpoints.size()));
+      if (!url.isHttps() && !allowsHttp)
+        throw new IllegalArgumentException(
+            "the endpoint " + url + " would not use TLS, although there is a CA; use https, or omit the CA");
+      urls.add(url.toString().replaceAll("/+$", ""));
+    }
+    return urls;
+  }
+
+  /**
+   * @param preferred wins among endpoints that are equally healthy
    * @param tried the endpoints that the call has tried, the latest last
    * @param attemptMs how long the attempt may take
    */
-  synchronized String pick(List<String> tried, long attemptMs) {
+  synchronized String pick(List<String> preferred, List<String> tried, long attemptMs) {
     long nowMs = monotonicMs();
     var candidates = new ArrayList<>(urls);
     Collections.rotate(candidates, turn++);
+    candidates.addAll(0, preferred);
     String picked = Collections.min(
         candidates, Comparator.<String>comparingInt(url -> rank(url, tried, nowMs)).thenComparingInt(tried::indexOf));
     Health state = health.get(picked);

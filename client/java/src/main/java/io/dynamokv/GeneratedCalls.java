@@ -57,6 +57,7 @@ record GeneratedCalls(Caller caller, long defaultTimeoutMs) implements Intercept
         reply -> isFromNode(reply) ? reply : null);
     call.timeoutMs = timeoutMs;
     call.waitMs = milliseconds(query.get("wait_ms"), 0);
+    if (call.waitMs > 0) call.kind = Call.Kind.WATCH;
     return call;
   }
 

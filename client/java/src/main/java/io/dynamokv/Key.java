@@ -1,14 +1,12 @@
 package io.dynamokv;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
-import java.net.URLEncoder;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import okhttp3.Headers;
 
@@ -19,13 +17,24 @@ final class Key {
   private final String name;
   private final String path;
   private final long defaultTimeoutMs;
+  private final Consumer<Call<?>> prepare;
 
   Key(Caller caller, long defaultTimeoutMs, String bucket, String name) {
+    this(caller, defaultTimeoutMs, bucket, name, call -> {});
+  }
+
+  private Key(Caller caller, long defaultTimeoutMs, String bucket, String name, Consumer<Call<?>> prepare) {
+    this.prepare = prepare;
     this.caller = caller;
     this.defaultTimeoutMs = defaultTimeoutMs;
     this.bucket = bucket;
     this.name = name;
     path = "/v1/kv/" + segment(bucket, "bucket") + "/" + segment(name, "key");
+  }
+
+  /** The same key, which passes each of its calls to the function before it makes it. */
+  Key with(Consumer<Call<?>> prepare) {
+    return new Key(caller, defaultTimeoutMs, bucket, name, prepare);
   }
 
   static Map<String, String> select(Map<String, String> options, String... names) {
@@ -39,9 +48,12 @@ final class Key {
   }
 
   /** Waits until the key differs from the entry, but returns that entry after {@code waitMs}. */
-  Entry awaitChange(Entry seen, long waitMs) {
-    var options = Map.of("If-None-Match", seen.etag(), "wait_ms", Long.toString(waitMs));
-    Call<Entry> call = call("GET", options, null, reply -> reply.status() == 304 ? seen : parseSiblings(reply));
+  Entry awaitChange(Entry seen, long waitMs, Map<String, String> options) {
+    var all = new LinkedHashMap<>(options);
+    all.put("If-None-Match", seen.etag());
+    all.put("wait_ms", Long.toString(waitMs));
+    Call<Entry> call = call("GET", all, null, reply -> reply.status() == 304 ? seen : parseSiblings(reply));
+    call.kind = Call.Kind.WATCH;
     call.waitMs = waitMs;
     return caller.execute(call);
   }
@@ -83,6 +95,7 @@ final class Key {
     byte[] body = value != null ? value.bytes : method.equals("PATCH") ? new byte[0] : null;
     var call = new Call<>(method, path, query, headers.build(), body, parser);
     call.timeoutMs = timeoutMs == null ? defaultTimeoutMs : Long.parseLong(timeoutMs);
+    prepare.accept(call);
     return call;
   }
 
@@ -120,10 +133,10 @@ final class Key {
     return Optional.ofNullable(reply.headers().get("X-Dynamo-Expires")).map(Instant::parse);
   }
 
-  private static String segment(String text, String what) {
+  static String segment(String text, String what) {
     // Each of these would address another resource.
     if (text == null || List.of("", ".", "..").contains(text))
       throw new IllegalArgumentException("a " + what + " cannot be null, empty, \".\" or \"..\"");
-    return URLEncoder.encode(new String(Value.utf8(text), UTF_8), UTF_8).replace("+", "%20");
+    return Value.percentEncode(text);
   }
 }

@@ -6,6 +6,8 @@ import java.lang.System.Logger.Level;
 import java.util.Arrays;
 import java.util.Map;
 import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ThreadLocalRandom;
 
 /** A lock that {@link DynamoClient#withLease} holds, and extends in the background. */
 public final class Lease {
@@ -28,7 +30,21 @@ public final class Lease {
   /** The caller of a failed acquisition may have been interrupted, and should not wait for long. */
   private static final long WITHDRAWAL_MS = 1_000;
   private static final int MAX_RELEASE_ROUNDS = 3;
+  /**
+   * A waiter delays its claim of a free key by up to this many steps, and by one step less for each holder that it has
+   * waited for. Those that have waited longest thus tend to win. The clients of all languages use the same figures.
+   */
+  private static final int YIELD_STEPS = 4;
+  private static final long YIELD_STEP_MS = 30;
+  /**
+   * Until when this process delays its claim of each lease that it has just released. Otherwise a loop that releases
+   * and acquires a lease would starve all waiters.
+   */
+  private static final Map<String, Long> JUST_RELEASED = new ConcurrentHashMap<>();
 
+  /** For the calls that acquire the lease, of which there may be a burst. */
+  private final Key queued;
+  /** For all other calls. They wait in no queue, because the claim expires meanwhile. */
   private final Key key;
   private final long ttlSeconds;
   private final long maxWaitMs;
@@ -36,13 +52,20 @@ public final class Lease {
   private Value claim;
   private String etag;
   private long token;
+  private long claimedMs;
   /** When the last successful write began. Its TTL cannot have begun earlier. */
   private volatile Stopwatch extended;
   private volatile DynamoException loss;
   private volatile boolean hasEnded;
+  /** Whether the loss has set the worker's interrupt flag, which was clear until then. */
+  private volatile boolean hasInterrupted;
 
   Lease(Key key, Map<String, String> options) {
-    this.key = key;
+    queued = key.with(call -> call.kind = Call.Kind.LEASE);
+    this.key = key.with(call -> {
+      call.kind = Call.Kind.LEASE;
+      call.skipsQueue = true;
+    });
     ttlSeconds = Long.parseLong(options.getOrDefault("ttl_s", "10"));
     maxWaitMs = options.containsKey("maxWait") ? Long.parseLong(options.get("maxWait")) : 2_000 * ttlSeconds;
   }
@@ -65,20 +88,25 @@ public final class Lease {
     try {
       work.run(this);
     } catch (Throwable failure) {
-      release(keeper);
+      release(keeper, failure instanceof InterruptedException);
       if (loss == null || failure instanceof Error) throw failure;
       // The failure is probably the result of the interrupt.
       loss.addSuppressed(failure);
       throw loss;
     }
-    release(keeper);
+    release(keeper, false);
     if (loss != null) throw loss;
   }
 
   private void acquire() {
     long deadlineMs = monotonicMs() + maxWaitMs;
-    Entry entry = key.get(Map.of());
+    long yieldMs = JUST_RELEASED.getOrDefault(key.toString(), 0L) - monotonicMs();
+    int steps = YIELD_STEPS;
+    byte[] otherClaim = null;
+    Entry entry = queued.get(Map.of());
     for (boolean isFirst = true; ; isFirst = false) {
+      long delayMs = Math.min(yieldMs, deadlineMs - monotonicMs());
+      if (entry.siblings().isEmpty() && delayMs > 0) entry = key.awaitChange(entry, delayMs, Map.of());
       if (entry.siblings().stream().anyMatch(sibling -> sibling.expires().isEmpty()))
         throw new IllegalArgumentException(key + " has a value that is no lease; a lease needs a key of its own");
       // The first read may be outdated, and a caller that does not wait gets no second one.
@@ -88,15 +116,21 @@ public final class Lease {
       if (leftMs <= 0)
         throw new DynamoException(
             "lease_held", key + " was not released within " + maxWaitMs + " ms; see Option.maxWait", null);
-      entry = key.awaitChange(entry, Math.min(leftMs, mayBeFree ? RETRY_MS : MAX_WATCH_MS));
+      if (!mayBeFree && !Arrays.equals(entry.siblings().get(0).bytes, otherClaim)) {
+        otherClaim = entry.siblings().get(0).bytes;
+        steps = Math.max(1, steps - 1);
+      }
+      yieldMs = steps * YIELD_STEP_MS - ThreadLocalRandom.current().nextLong(YIELD_STEP_MS);
+      entry = key.awaitChange(entry, Math.min(leftMs, mayBeFree ? 1 : MAX_WATCH_MS), Map.of());
     }
   }
 
   private boolean tryClaim() {
     var fields = Map.of("holder", HOLDER, "id", UUID.randomUUID().toString());
     claim = Value.ofBytes(Value.ofJson(fields).bytes, CONTENT_TYPE);
+    claimedMs = monotonicMs();
     try {
-      String header = write(Option.IF_ABSENT, "*", MAX_EXTENSION_MS).header("X-Dynamo-Fencing-Token");
+      String header = write(queued, Option.IF_ABSENT, "*", MAX_EXTENSION_MS).header("X-Dynamo-Fencing-Token");
       token = header.matches("\\d{1,18}") ? Long.parseLong(header) : 0;
     } catch (DynamoException error) {
       if (error.maybeApplied()) withdraw(error.call);
@@ -113,6 +147,7 @@ public final class Lease {
   /** Removes a claim whose put has an unknown outcome. That put may still be in flight, so a retry first settles it. */
   private void withdraw(Call<?> put) {
     put.timeoutMs = WITHDRAWAL_MS;
+    put.skipsQueue = true;
     cleanUp(() -> key.caller.execute(put));
     cleanUp(() -> {
       if (isStillOurs(WITHDRAWAL_MS)) delete(WITHDRAWAL_MS);
@@ -143,7 +178,7 @@ public final class Lease {
   /** Returns false if the claim is gone. */
   private boolean extend() {
     try {
-      write(Option.IF_MATCH, etag, Math.min(remainingMs(), MAX_EXTENSION_MS));
+      write(key, Option.IF_MATCH, etag, Math.min(remainingMs(), MAX_EXTENSION_MS));
       return true;
     } catch (DynamoException error) {
       if (!isFalseCondition(error)) throw error;
@@ -155,26 +190,44 @@ public final class Lease {
     if (hasEnded) return;
     hasEnded = true;
     loss = lost(reason, cause);
+    hasInterrupted = !worker.isInterrupted();
     worker.interrupt();
   }
 
-  private void release(Thread keeper) {
+  /** @param hasThrownInterrupt whether the work has ended with an InterruptedException, which has cleared the flag */
+  private void release(Thread keeper, boolean hasThrownInterrupt) {
     synchronized (this) {
-      // The interrupt that announced the loss must not reach the caller's later work.
-      if (loss != null) Thread.interrupted();
-      else if (remainingMs() <= 0) loss = lost("it could not be extended in time", null);
+      if (loss == null && remainingMs() <= 0) loss = lost("it could not be extended in time", null);
       hasEnded = true;
     }
     keeper.interrupt();
-    if (loss != null) return;
-    cleanUp(() -> {
-      try {
-        keeper.join();
-      } catch (InterruptedException interrupt) {
-        worker.interrupt();
-      }
-      if (!delete(MAX_EXTENSION_MS)) loss = lost("it was deleted or taken over", null);
-    });
+    if (loss == null) cleanUp(() -> deleteAfter(keeper));
+    if (loss != null) restoreInterrupt(hasThrownInterrupt);
+  }
+
+  private void deleteAfter(Thread keeper) {
+    try {
+      keeper.join();
+    } catch (InterruptedException interrupt) {
+      worker.interrupt();
+    }
+    if (!delete(MAX_EXTENSION_MS)) loss = lost("it was deleted or taken over", null);
+    long nowMs = monotonicMs();
+    JUST_RELEASED.values().removeIf(untilMs -> untilMs <= nowMs);
+    JUST_RELEASED.put(key.toString(), nowMs + Math.min(nowMs - claimedMs, YIELD_STEPS * YIELD_STEP_MS));
+  }
+
+  /**
+   * The interrupt that has announced the loss must not reach the caller's later work, but any other must, also if
+   * lease_lost takes the place of its InterruptedException.
+   *
+   * <p>An interrupt leaves no trace while another is pending. So that of a closed client always stays, because the
+   * application is stopping, and may have interrupted its threads just after it has closed the client.
+   */
+  private void restoreInterrupt(boolean hasThrownInterrupt) {
+    int own = hasInterrupted && !key.caller.isClosed() ? 1 : 0;
+    int all = (Thread.interrupted() ? 1 : 0) + (hasThrownInterrupt ? 1 : 0);
+    if (all > own) worker.interrupt();
   }
 
   /** Runs even if the thread has been interrupted. A failure is only logged, because the claim expires by itself. */
@@ -191,11 +244,11 @@ public final class Lease {
     }
   }
 
-  private Reply write(String condition, String expected, long timeoutMs) {
+  private Reply write(Key via, String condition, String expected, long timeoutMs) {
     var started = new Stopwatch();
     String ttl = Long.toString(ttlSeconds);
     var options = Map.of(condition, expected, "ttl_s", ttl, "max_age_s", ttl, "timeout", Long.toString(timeoutMs));
-    Reply written = key.caller.execute(key.call("PUT", options, claim, reply -> reply.status() == 204 ? reply : null));
+    Reply written = key.caller.execute(via.call("PUT", options, claim, reply -> reply.status() == 204 ? reply : null));
     etag = written.header("ETag");
     extended = started;
     return written;

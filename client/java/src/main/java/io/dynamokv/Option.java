@@ -80,6 +80,11 @@ public final class Option {
     return new Option("maxWait", "maxWait", millis(maxWait, 0));
   }
 
+  /** Lists only the keys that begin with this text. That shrinks the responses, but not the work of the nodes. */
+  public static Option prefix(String prefix) {
+    return new Option("prefix", "prefix", Value.percentEncode(prefix));
+  }
+
   /** How many replicas must respond to a read. The default is 2. */
   public static Option r(int replicas) {
     return new Option("r", "r", replicas);

@@ -15,6 +15,12 @@ record Reply(int status, Headers headers, byte[] body) {
     return Objects.requireNonNullElse(headers.get(name), "");
   }
 
+  /** 0 if there is no such header. */
+  long retryAfterMs() {
+    String seconds = header("Retry-After");
+    return seconds.matches("\\d{1,9}") ? 1_000 * Long.parseLong(seconds) : 0;
+  }
+
   /** A proxy can send anything, which counts as an empty object. */
   JsonObject json() {
     try {

@@ -2,28 +2,24 @@ package io.dynamokv;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.google.gson.ExclusionStrategy;
-import com.google.gson.FieldAttributes;
 import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;
 import com.google.gson.JsonElement;
+import com.google.gson.JsonIOException;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParseException;
 import com.google.gson.reflect.TypeToken;
 import com.google.gson.stream.JsonReader;
 import java.io.IOException;
 import java.io.StringReader;
-import java.lang.reflect.Modifier;
 import java.math.BigDecimal;
+import java.net.URLEncoder;
 import java.nio.ByteBuffer;
 import java.nio.charset.CharacterCodingException;
 import java.time.Instant;
 import java.util.Base64;
-import java.util.Collection;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.stream.Stream;
 
 /** Bytes with a content type. It is immutable. */
 public final class Value {
@@ -33,7 +29,7 @@ public final class Value {
       .setObjectToNumberStrategy(Value::readNumber)
       // The default format has neither milliseconds nor a time zone.
       .setDateFormat("yyyy-MM-dd'T'HH:mm:ss.SSSXXX")
-      .setExclusionStrategies(new RefuseLocalClasses())
+      .setExclusionStrategies(new RefusedTypes())
       .create();
 
   final byte[] bytes;
@@ -57,7 +53,13 @@ public final class Value {
     return new Value(utf8(text), "text/plain; charset=utf-8", null, null);
   }
 
-  /** Converts a record, a map, a list or any other object with Gson, which refuses {@code java.time} and Optional. */
+  /**
+   * Converts a record, a map, a list or another object with Gson.
+   *
+   * @throws IllegalArgumentException if the object or a part of it has annotations of another JSON library, such as
+   *     Jackson, or is an Optional, or its class is local or from {@code java.time}. Convert such an object with your
+   *     own mapper, and call {@link #ofBytes}.
+   */
   public static Value ofJson(Object object) {
     return new Value(utf8(toJson(Objects.requireNonNull(object, "object")).toString()), "application/json", null, null);
   }
@@ -78,7 +80,7 @@ public final class Value {
   /**
    * Converts the value with Gson. Throws {@link DynamoException} {@code unreadable_value} if it does not fit. Fields
    * that the type lacks are dropped, and an enum constant that it lacks becomes null. A number in an Object is a Long
-   * or a Double, or a BigDecimal if those would round it.
+   * or a Double, or a BigDecimal if those would round it. It refuses the same types as {@link #ofJson}.
    */
   public <T> T json(Class<T> type) {
     return json(TypeToken.get(type));
@@ -128,7 +130,12 @@ public final class Value {
   }
 
   static JsonElement toJson(Object object) {
-    JsonElement json = GSON.toJsonTree(object);
+    JsonElement json;
+    try {
+      json = GSON.toJsonTree(object);
+    } catch (JsonIOException cause) {
+      throw new IllegalArgumentException(cause.getMessage(), cause);
+    }
     if (json.isJsonNull() && object != null && object != json)
       throw new IllegalArgumentException("Gson would store null for " + object.getClass() + "; use a record or a map");
     return json;
@@ -147,20 +154,9 @@ public final class Value {
     return exact;
   }
 
-  /** Gson would write and read null for an object of an anonymous or local class, at any depth. */
-  private static final class RefuseLocalClasses implements ExclusionStrategy {
-    @Override
-    public boolean shouldSkipClass(Class<?> type) {
-      boolean isLocal = (type.isAnonymousClass() || type.isLocalClass()) && !Modifier.isStatic(type.getModifiers());
-      if (isLocal && Stream.of(Map.class, Collection.class, Enum.class).noneMatch(each -> each.isAssignableFrom(type)))
-        throw new IllegalArgumentException("Gson cannot convert the local " + type + "; use a record or a map");
-      return false;
-    }
-
-    @Override
-    public boolean shouldSkipField(FieldAttributes field) {
-      return false;
-    }
+  /** For a part of a URL. */
+  static String percentEncode(String text) {
+    return URLEncoder.encode(new String(utf8(text), UTF_8), UTF_8).replace("+", "%20");
   }
 
   /** Refuses what {@code getBytes} would turn into a question mark. */
