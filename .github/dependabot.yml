@@ -26,7 +26,7 @@ updates:
       - dependency-name: "*"
         update-types: ["version-update:semver-major"]
   - package-ecosystem: maven
-    directory: /client/java
+    directories: [/client/java, /examples/spring-boot]
     schedule:
       interval: monthly
     cooldown:

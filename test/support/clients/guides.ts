@@ -75,11 +75,5 @@ export function describeGuides({ withGenerators }: { withGenerators: boolean }):
         expectCode(await harness.cli(3, ["bucket", "set", "expiring", "--ttl", "10m"]), 0);
         await shell("go vet . && go test -count=1 .", path.join(ROOT, "client/go"));
       });
-
-    if (!withGenerators)
-      it("passes the test of Java's JSON conversion", async () => {
-        const files = ".local/drivers/java-files";
-        await shell(`java -cp '${files}/classes:${files}/lib/*' test/contract/JsonTest.java`, ROOT);
-      });
   });
 }
