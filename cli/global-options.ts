@@ -2,6 +2,7 @@ import { existsSync, readFileSync } from "node:fs";
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { AdminClient } from "../client/admin.ts";
 import { DynamoClient, type DynamoClientOptions } from "../client/client.ts";
+import { arePlaintext, secureEndpoints } from "../client/endpoints.ts";
 import { DynamoError } from "../client/errors.ts";
 import { CLUSTER_USER } from "../common/api/credentials.ts";
 import { CLI_ENV } from "../common/api/deployment.ts";
@@ -26,7 +27,9 @@ export interface GlobalOptions {
   readonly secretFile: string;
   /** Whether `secretFile` is only the default, the secret of the local cluster. */
   readonly isDefaultSecret: boolean;
+  /** The CA files that apply to `endpoint` and to `admin`. */
   readonly caFile: string | undefined;
+  readonly adminCaFile: string | undefined;
   readonly user: string | undefined;
   readonly timeoutMs: number;
   readonly output: "text" | "json";
@@ -38,12 +41,12 @@ export function addGlobalOptions(program: Command): Command {
     .addOption(
       new Option("--endpoint <url,...>", "client URLs of the nodes; defaults to the local cluster")
         .env(CLI_ENV.endpoints)
-        .argParser(collectList),
+        .argParser(collectEndpoints),
     )
     .addOption(
       new Option("--admin <url,...>", "admin URLs of the nodes; defaults to the local cluster")
         .env(CLI_ENV.adminEndpoints)
-        .argParser(collectList),
+        .argParser(collectEndpoints),
     )
     .addOption(
       new Option(
@@ -76,9 +79,21 @@ export function addGlobalOptions(program: Command): Command {
 }
 
 export function globalOptions(command: Command): GlobalOptions {
-  const isDefault = (name: string): boolean => command.getOptionValueSourceWithGlobals(name) === "default";
-  const options = { ...command.optsWithGlobals<GlobalOptions>(), isDefaultSecret: isDefault("secretFile") };
-  return isDefault("timeoutMs") ? { ...options, timeoutMs: scaled(options.timeoutMs) } : options;
+  const sourceOf = (name: string): string | undefined => command.getOptionValueSourceWithGlobals(name);
+  const given = command.optsWithGlobals<GlobalOptions>();
+  // The local cluster has no TLS. And a CA from the environment, as in a node's pod, is not meant for http flags.
+  const caFileFor = (name: "endpoint" | "admin"): string | undefined =>
+    given[name] === undefined ||
+    (sourceOf("caFile") === "env" && sourceOf(name) === "cli" && arePlaintext(given[name]))
+      ? undefined
+      : given.caFile;
+  return {
+    ...given,
+    caFile: caFileFor("endpoint"),
+    adminCaFile: caFileFor("admin"),
+    isDefaultSecret: sourceOf("secretFile") === "default",
+    timeoutMs: sourceOf("timeoutMs") === "default" ? scaled(given.timeoutMs) : given.timeoutMs,
+  };
 }
 
 export function openClient(
@@ -90,7 +105,7 @@ export function openClient(
   return new DynamoClient({
     endpoints,
     timeoutMs,
-    ca: readCa(options),
+    ca: readCa(options.caFile),
     ...resolveCredentials(options),
     ...overrides,
   });
@@ -126,17 +141,20 @@ export function explainRefusedSecret(error: unknown, options: GlobalOptions): un
 
 /** Creates a client for each admin port, in order. */
 export async function openAdmins(options: GlobalOptions, token?: string): Promise<AdminClient[]> {
-  const endpoints = options.admin ?? localCluster().map(({ admin }) => `http://${admin}`);
+  const ca = readCa(options.adminCaFile);
+  const endpoints = secureEndpoints(
+    options.admin ?? localCluster().map(({ admin }) => `http://${admin}`),
+    ca,
+  );
   // Over TLS, a node requires an administrator for reads too.
   if (endpoints.some((endpoint) => endpoint.startsWith("https:"))) token ??= await readAdminToken(options);
   const { timeoutMs } = options;
-  const ca = readCa(options);
   const credentials = (): ReturnType<typeof resolveCredentials> =>
     resolveCredentials({ ...options, endpoint: options.admin });
   return endpoints.map((endpoint) => new AdminClient({ endpoint, token, credentials, timeoutMs, ca }));
 }
 
-function readCa({ caFile }: GlobalOptions): string | undefined {
+function readCa(caFile: string | undefined): string | undefined {
   if (caFile === undefined) return undefined;
   try {
     return readFileSync(caFile, "utf8");
@@ -177,6 +195,11 @@ export function collectList(text: string, previous: readonly string[] | undefine
   if (items.includes(""))
     throw new InvalidArgumentError("Expected a comma-separated list without empty items.");
   return [...(previous ?? []), ...items];
+}
+
+/** Leaves the validation to the clients, because commander's error would quote a password in a URL. */
+function collectEndpoints(text: string, previous: readonly string[] = []): readonly string[] {
+  return [...previous, ...text.split(",").map((item) => item.trim())];
 }
 
 function localCluster(): LocalNode[] {

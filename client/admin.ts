@@ -14,6 +14,7 @@ import {
   type RouteResponse,
   ROUTES,
 } from "../common/api/routes.ts";
+import { secureEndpoints } from "./endpoints.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type HttpResponse,
@@ -96,7 +97,7 @@ export class AdminClient {
   readonly #connections: HttpConnections;
 
   constructor(options: AdminClientOptions) {
-    this.endpoint = parseEndpoint(options.endpoint);
+    this.endpoint = parseEndpoint(secureEndpoints([options.endpoint], options.ca)[0]!);
     this.#token = options.token;
     this.#credentials = options.credentials;
     this.#timeoutMs = options.timeoutMs;

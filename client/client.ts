@@ -19,6 +19,7 @@ import {
 import { findBinding } from "./binding.ts";
 import { type ChangedKey, type ChangePage, followChanges } from "./changes.ts";
 import { DocumentHandle, type DocumentOperation, type DocumentSnapshot, type Path } from "./document.ts";
+import { arePlaintext, secureEndpoints } from "./endpoints.ts";
 import { contextOf, nameOf, parseDate, Entry, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { ForeignNames } from "./foreign-names.ts";
@@ -135,12 +136,13 @@ export type {
 export interface DynamoClientOptions {
   /**
    * The client ports of one or more nodes, such as "http://127.0.0.1:8081", or a proxy in front of them. A
-   * proxy's URL may include a path: "https://shop.example/kv".
+   * proxy's URL may include a path: "https://shop.example/kv". A bare "host:port" means https if there is a `ca`, and
+   * http otherwise.
    */
   readonly endpoints: readonly string[];
   /**
    * A private CA certificate in PEM format, used instead of the public CAs to verify https endpoints. A function
-   * is called before each attempt, to allow rotation.
+   * is called before each attempt, to allow rotation. With a CA, an http endpoint is refused.
    */
   readonly ca?: string | (() => string) | undefined;
   /**
@@ -193,21 +195,20 @@ export class DynamoClient extends ForeignNames {
   readonly #acquisitions = new Set<Promise<Lease>>();
 
   /**
-   * Creates a client from a service binding or the environment (see binding.ts). `options` take precedence.
+   * Creates a client from a service binding or the environment (see binding.ts). `options` take precedence. If they
+   * replace its endpoints with http ones, the binding's CA does not apply.
    */
   static fromBinding(options: Partial<DynamoClientOptions> = {}, name?: string): DynamoClient {
-    return new DynamoClient({ ...findBinding(name), ...options });
+    const { ca, ...binding } = findBinding(name);
+    return new DynamoClient({ ...binding, ca: arePlaintext(options.endpoints) ? undefined : ca, ...options });
   }
 
   /** Throws DynamoError invalid_argument for an invalid option. Connections are opened on first use. */
   constructor(options: DynamoClientOptions) {
     super();
     assertOptions("DynamoClient", options);
-    const {
-      endpoints,
-      maxConcurrency = DEFAULT_MAX_CONCURRENCY,
-      queueTimeoutMs = DEFAULT_QUEUE_TIMEOUT_MS,
-    } = options;
+    const endpoints = secureEndpoints(options.endpoints, options.ca);
+    const { maxConcurrency = DEFAULT_MAX_CONCURRENCY, queueTimeoutMs = DEFAULT_QUEUE_TIMEOUT_MS } = options;
     const pool = new EndpointPool(endpoints, randomInt(1 << 20), (endpoint, timeoutMs) =>
       this.#probe(endpoint, timeoutMs),
     );

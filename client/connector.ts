@@ -45,5 +45,14 @@ function resetIfUnanswered(socket: Socket, tcp: Socket): Socket {
     tcp.destroy = () => destroy(error);
     return socket.bytesWritten > answeredBytes ? tcp.resetAndDestroy() : tcp.destroy();
   };
+  if (socket !== tcp) {
+    // Bun closes the descriptor together with the TLS socket, after which it is too late for a reset.
+    const destroyTls = socket.destroy.bind(socket);
+    socket.destroy = (error) => {
+      socket.destroy = destroyTls;
+      tcp.destroy();
+      return destroyTls(error);
+    };
+  }
   return socket.on("readable", () => (answeredBytes = socket.bytesWritten));
 }

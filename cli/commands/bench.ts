@@ -1,5 +1,6 @@
 import { availableParallelism } from "node:os";
 import { type Command, InvalidArgumentError, Option } from "commander";
+import { secureEndpoints } from "../../client/endpoints.ts";
 import { parseEndpoint } from "../../client/routing.ts";
 import { globalOptions, openClient, parseCount } from "../global-options.ts";
 import { type CliIo, confirm, EXIT, type ExitCode } from "../io.ts";
@@ -34,7 +35,9 @@ Examples:
     )
     .action(async (_: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<LoadOptions & { yes: boolean }>() };
-      const remoteEndpoints = (options.endpoint ?? []).filter((endpoint) => !isLoopback(endpoint));
+      const remoteEndpoints = secureEndpoints(options.endpoint ?? [], options.caFile).filter(
+        (endpoint) => !isLoopback(endpoint),
+      );
       const question = `This will put maximum load on ${remoteEndpoints.join(", ")} for ${options.seconds} s. Continue?`;
       if (remoteEndpoints.length > 0 && !(await confirm(io, { question, yes: options.yes })))
         return exit(EXIT.failed);

@@ -31,7 +31,7 @@ import { readFileSync } from "node:fs";
 import { DynamoClient } from "./dist/client/client.js";
 const { WAY, DYNAMOKV_ENDPOINTS, DYNAMOKV_CA_FILE, DYNAMOKV_TIMEOUT_MS } = process.env;
 const [bucket, key, value] = process.argv.slice(1);
-const client = new DynamoClient({ endpoints: [DYNAMOKV_ENDPOINTS], ca: readFileSync(DYNAMOKV_CA_FILE, "utf8") });
+const client = new DynamoClient({ endpoints: [DYNAMOKV_ENDPOINTS], ca: DYNAMOKV_CA_FILE && readFileSync(DYNAMOKV_CA_FILE, "utf8") });
 const controller = new AbortController();
 process.stdin.on("data", () => (WAY === "close" ? client.close() : controller.abort()));
 const options = { signal: controller.signal, timeoutMs: Number(DYNAMOKV_TIMEOUT_MS) };
@@ -48,7 +48,7 @@ import json, os, signal, sys
 from dynamokv import DynamoClient, DynamoError
 signal.signal(signal.SIGINT, signal.default_int_handler)
 bucket, key, value = sys.argv[1:]
-client = DynamoClient(os.environ["DYNAMOKV_ENDPOINTS"], ca_file=os.environ["DYNAMOKV_CA_FILE"])
+client = DynamoClient(os.environ["DYNAMOKV_ENDPOINTS"], ca_file=os.environ.get("DYNAMOKV_CA_FILE"))
 client.time()
 if "fork" not in os.environ["WAY"] or os.fork():
     try:
@@ -67,7 +67,7 @@ sys.stdin.read()`,
 import asyncio, json, os, sys
 from dynamokv import AsyncDynamoClient, DynamoError
 async def main(bucket, key, value):
-    client = AsyncDynamoClient(os.environ["DYNAMOKV_ENDPOINTS"], ca_file=os.environ["DYNAMOKV_CA_FILE"])
+    client = AsyncDynamoClient(os.environ["DYNAMOKV_ENDPOINTS"], ca_file=os.environ.get("DYNAMOKV_CA_FILE"))
     task = asyncio.current_task()
     def give_up():
         input()
@@ -154,7 +154,7 @@ describe("writes whose packets are lost until their client has given up", () => 
       WAY: way,
       PYTHONPATH: `${ROOT}client/python`,
       DYNAMOKV_ENDPOINTS: endpoint,
-      DYNAMOKV_CA_FILE: cluster.caFile,
+      DYNAMOKV_CA_FILE: endpoint.startsWith("https:") ? cluster.caFile : undefined,
       DYNAMOKV_TIMEOUT_MS: String(1_000 * (way.endsWith("timeout") ? TIMEOUT_S : 600)),
     };
     const value = JSON.stringify({ version: "given up", padding: "x".repeat(LOST_BYTES) });
@@ -199,7 +199,7 @@ describe("writes whose packets are lost until their client has given up", () => 
       const endpoints = cluster.nodes.map((node) => node.url(scheme));
       const client = new DynamoClient({
         endpoints,
-        ca: readFileSync(cluster.caFile, "utf8"),
+        ca: scheme === "https" ? readFileSync(cluster.caFile, "utf8") : undefined,
         timeoutMs: 60_000,
       });
       const inboxes = Array.from({ length: 6 }, (_, user) => client.items("mail", `${scheme}-${user}`));
