@@ -9,7 +9,7 @@ import socket
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Coroutine
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from typing import Any
 
@@ -17,9 +17,8 @@ import aiohttp
 import yarl
 
 from ._error import DynamoError
-from ._runtime import CaFile, Request, Response, Stop, reset_on_close
+from ._runtime import MAX_RESPONSE_BYTES, CaFile, Request, Response, Stop, reset_on_close
 
-_MAX_CONCURRENT_CALLS = 64
 _MAX_HANDSHAKES = 4
 _MAX_UNCHUNKED_BYTES = 1024 * 1024  # aiohttp warns about a larger body that it cannot read piece by piece
 _MAX_HEADER_BYTES = 256 * 1024
@@ -30,8 +29,6 @@ class AsyncioRuntime:
         self._ca = ca
         self._loop: asyncio.AbstractEventLoop | None = None
         self._session: aiohttp.ClientSession | None = None
-        # Without a limit, a burst of thousands of calls would open as many connections.
-        self._slots = asyncio.Semaphore(_MAX_CONCURRENT_CALLS)
         self._pacers: defaultdict[str, _Pacer] = defaultdict(_Pacer)
         # The event loop does not keep its tasks alive.
         self._tasks: set[asyncio.Task[object]] = set()
@@ -77,9 +74,6 @@ class AsyncioRuntime:
     async def shield(self, coroutine: Coroutine[Any, Any, object]) -> object:
         return await asyncio.shield(self.spawn(coroutine))
 
-    def slot(self) -> AbstractAsyncContextManager[object]:
-        return self._slots
-
     async def close(self) -> None:
         self._is_closed = True
         if self._session is not None:
@@ -113,7 +107,12 @@ class AsyncioRuntime:
                         session.request(request.method, url, headers=request.headers, data=body, allow_redirects=False,
                                         ssl=True if self._ca is None else self._ca.context()) as response):
                 headers = {name.lower(): value for name, value in response.headers.items()}
-                return Response(response.status, headers, await response.read())
+                content = bytearray()
+                async for chunk in response.content.iter_any():
+                    content += chunk
+                    if len(content) > MAX_RESPONSE_BYTES:
+                        raise request.response_too_large()
+                return Response(response.status, headers, bytes(content))
         except (aiohttp.ClientError, OSError, RuntimeError) as error:
             if self._is_closed:
                 raise DynamoError("the client was closed", "aborted", maybe_applied=True) from error

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -11,8 +11,22 @@ from ._error import DynamoError
 _PASSWORD_REFRESH_SECONDS = 1.0
 
 
-def find_binding(name: str | None) -> dict[str, Any]:
-    """Returns DynamoClient arguments from a service binding (servicebinding.io), or else from DYNAMOKV_* variables."""
+def find_binding(name: str | None, overrides: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns DynamoClient arguments from a service binding (servicebinding.io), or else from DYNAMOKV_* variables.
+
+    The binding's CA does not apply if `overrides` replaces its endpoints with http ones.
+    """
+    found = _find(name)
+    if "endpoints" not in overrides:
+        return {**found, **overrides}
+    given = overrides["endpoints"]
+    endpoints = [given] if isinstance(given, str) else list(given)
+    if all(str(endpoint).lower().startswith("http://") for endpoint in endpoints):
+        found["ca_file"] = None
+    return {**found, **overrides, "endpoints": endpoints}
+
+
+def _find(name: str | None) -> dict[str, Any]:
     root = os.environ.get("SERVICE_BINDING_ROOT")
     try:
         directories = sorted(Path(root).iterdir()) if root else []

@@ -204,7 +204,7 @@ class DynamoClient(ForeignNames):
     @classmethod
     def from_binding(cls, name: str | None = None, **options: Any) -> DynamoClient:
         """Creates a client from a service binding or from environment variables."""
-        return cls(**{**find_binding(name), **options})
+        return cls(**find_binding(name, options))
 
     get = _blocking(AsyncDynamoClient.get)
     watch = _watching(AsyncDynamoClient.watch)

@@ -18,6 +18,7 @@ from ._clock import ClusterClock
 from ._endpoints import Endpoint, EndpointPool
 from ._error import DynamoError
 from ._options import ClientOptions, check_options
+from ._queue import CallQueue
 from ._runtime import CaFile, Request, Response, Runtime, Stop, Watchdog
 
 MIN_ATTEMPT_S = 0.05
@@ -94,7 +95,8 @@ class Caller:
         # The Authorization headers with the current and the previous password.
         self._credentials: list[dict[str, str]] = []
         urls = [endpoints] if isinstance(endpoints, str) else list(endpoints)
-        self._pool = EndpointPool(urls, self.runtime, lambda: {**self._auth_headers()[0], **self._headers()})
+        self._pool = EndpointPool([Endpoint(url, has_ca="ca_file" in options) for url in urls], self.runtime,
+                                  lambda: {**self._auth_headers()[0], **self._headers()})
         self.clone: Callable[[], Caller] = partial(Caller, urls, create_runtime, given)
         self._clock = ClusterClock()
         # By request ID, the stamps of writes that failed before any node had reported the cluster time.
@@ -102,6 +104,7 @@ class Caller:
         # Watches have their own budget, because when a node fails they all retry at once, and would leave no retries
         # for writes.
         self.budget, self._background_budget = RetryBudget(), RetryBudget()
+        self._queue, self._lease_queue = CallQueue(self.runtime), CallQueue(self.runtime)
         self._stops: weakref.WeakSet[Stop] = weakref.WeakSet()
         self._stops_lock = threading.RLock()
         self._is_closed = False
@@ -122,10 +125,24 @@ class Caller:
 
     async def call(self, call: Call, stop: Stop | None = None) -> Result:
         """Only watches and leases have a `stop`. They neither wait for other calls nor use up their retries."""
-        if stop is not None:
-            return await self._call(replace(call, is_paced=False), stop, self._background_budget)
-        async with self.runtime.slot():
-            return await self._call(call, Stop(), self.budget)
+        if stop is None:
+            return await self._call_in_turn(self._queue, call, Stop(), self.budget)
+        call = replace(call, is_paced=False)
+        if call.method == "GET":
+            return await self._call(call, stop, self._background_budget)
+        return await self._call_in_turn(self._lease_queue, call, stop, self._background_budget)
+
+    async def _call_in_turn(self, queue: CallQueue, call: Call, stop: Stop, budget: RetryBudget) -> Result:
+        with queue.ticket() as ticket:
+            try:
+                await queue.wait(ticket)
+            except DynamoError as busy:
+                # The application may repeat the call with these, and may have done so before.
+                busy.request_id = call.options.get("request_id") or str(uuid.uuid4())
+                busy.first_sent_ms = call.options.get("first_sent_ms")
+                busy.maybe_applied = call.options.get("attempt", 1) > 1
+                raise
+            return await self._call(call, stop, budget)
 
     async def _call(self, call: Call, stop: Stop, budget: RetryBudget) -> Result:
         """All attempts share one request ID, so a write is applied only once.

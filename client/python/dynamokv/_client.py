@@ -57,7 +57,7 @@ class AsyncDynamoClient(ForeignNames):
     @classmethod
     def from_binding(cls, name: str | None = None, **options: Any) -> AsyncDynamoClient:
         """Creates a client from a service binding or from environment variables."""
-        return cls(**{**find_binding(name), **options})
+        return cls(**find_binding(name, options))
 
     async def get(self, bucket: Name, key: Key, **options: Unpack[GetOptions]) -> Entry:
         """Reads a key. If it does not exist, the entry is false, and its `value` is None."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 import itertools
 import random
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import urlsplit
 
-from ._error import DynamoError
+from ._error import DynamoError, invalid
 from ._runtime import Request, Runtime, Stop
 
 _MIN_COOLDOWN_S = 0.2
@@ -21,13 +21,17 @@ _POLL_S = 0.02
 
 
 class Endpoint:
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, has_ca: bool) -> None:
         try:
-            url = urlsplit(address if "://" in address else f"http://{address}")
-            if url.scheme not in ("http", "https") or not url.hostname or url.query or url.username or url.port == 0:
-                raise ValueError(address)
+            url = urlsplit(address if "://" in address else f"{'https' if has_ca else 'http'}://{address}")
+            if url.scheme not in ("http", "https") or not url.hostname or url.port == 0 or set(address) & set("@?#"):
+                raise ValueError
         except (TypeError, ValueError):
-            raise DynamoError(f"invalid endpoint {address!r}: expected http://host:port", "invalid_argument") from None
+            # The address is not quoted, because it may contain a password.
+            raise invalid("invalid endpoint: expected http://host:port; pass a user and a password separately") from None
+        if has_ca and url.scheme == "http":
+            raise invalid(f"{url.geturl()} would send everything in the clear although a CA is given; use https, or omit "
+                          "the CA")
         self.url = url._replace(path=url.path.rstrip("/"))
         self.failures = 0
         self.cooldown_until = 0.0
@@ -58,8 +62,8 @@ class Endpoint:
 
 
 class EndpointPool:
-    def __init__(self, addresses: Iterable[str], runtime: Runtime, headers: Callable[[], Mapping[str, str]]) -> None:
-        self.endpoints = [Endpoint(address) for address in addresses]
+    def __init__(self, endpoints: list[Endpoint], runtime: Runtime, headers: Callable[[], Mapping[str, str]]) -> None:
+        self.endpoints = endpoints
         if not self.endpoints:
             raise DynamoError("endpoints is empty; specify one such as http://127.0.0.1:8081", "invalid_argument")
         self._runtime, self._headers = runtime, headers

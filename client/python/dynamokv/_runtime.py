@@ -13,14 +13,16 @@ import struct
 import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
-from contextlib import AbstractAsyncContextManager, contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 from urllib.parse import SplitResult
 
 from ._error import DynamoError
 
 T = TypeVar("T")
+
+MAX_RESPONSE_BYTES = 64 * 1024 * 1024  # fits the largest siblings in base64
 
 
 def run(awaitable: Awaitable[T]) -> T:
@@ -121,7 +123,8 @@ class Request:
     method: str
     target: str
     """The path and query, which are sent unchanged."""
-    headers: Mapping[str, str]
+    headers: Mapping[str, str] = field(repr=False)
+    """They include the password."""
     body: bytes | None
     timeout: float
     stop: Stop
@@ -135,7 +138,13 @@ class Request:
 
     def unanswered(self, cause: BaseException) -> DynamoError:
         code = "timeout" if isinstance(cause, TimeoutError) else "connection_lost"
-        return DynamoError(f"no response from {self.url.geturl()}: {cause!r}", code, maybe_applied=True, retriable=True)
+        # The repr of an error from aiohttp can include the request's headers.
+        return DynamoError(f"no response from {self.url.geturl()}: {type(cause).__name__}: {cause}", code,
+                           maybe_applied=True, retriable=True)
+
+    def response_too_large(self) -> DynamoError:
+        return DynamoError(f"the response from {self.url.geturl()} is over {MAX_RESPONSE_BYTES >> 20} MiB; is it a "
+                           "DynamoKV node?", "invalid_response", maybe_applied=True)
 
 
 @dataclass(frozen=True)
@@ -162,8 +171,5 @@ class Runtime(Protocol):
 
     def shield(self, coroutine: Coroutine[Any, Any, object]) -> Awaitable[object]:
         """Runs the coroutine to its end even if the task that awaits it is canceled."""
-
-    def slot(self) -> AbstractAsyncContextManager[object]:
-        """Held during each call, so that a runtime can limit the number of concurrent calls."""
 
     async def close(self) -> None: ...

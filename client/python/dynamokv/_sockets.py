@@ -11,13 +11,13 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from contextlib import suppress
 from contextvars import copy_context
 from functools import cache
 from typing import Any, TypeVar
 
 from ._error import DynamoError
-from ._runtime import CaFile, Request, Response, Stop, reset_on_close, run
+from ._runtime import MAX_RESPONSE_BYTES, CaFile, Request, Response, Stop, reset_on_close, run
 
 T = TypeVar("T")
 
@@ -74,9 +74,6 @@ class BlockingRuntime:
 
     async def shield(self, coroutine: Coroutine[Any, Any, object]) -> object:
         return await coroutine
-
-    def slot(self) -> AbstractAsyncContextManager[object]:
-        return nullcontext()
 
     async def close(self) -> None:
         self._is_closed = True
@@ -147,7 +144,7 @@ class _Exchange:
                                      {"Host": request.url.netloc, **request.headers})
                 with protocol.getresponse() as response:
                     headers = {name.lower(): value for name, value in response.getheaders()}
-                    return Response(response.status, headers, response.read()), not response.will_close
+                    return Response(response.status, headers, self._read_body(response)), not response.will_close
         except BaseException as error:
             # The node must see that the request was given up, even if a child forked by C code has the socket too.
             self._interrupt()
@@ -156,6 +153,15 @@ class _Exchange:
                 raise
             request.stop.check()
             raise request.unanswered(error) from error
+
+    def _read_body(self, response: http.client.HTTPResponse) -> bytes:
+        body = response.read(MAX_RESPONSE_BYTES + 1)
+        if len(body) > MAX_RESPONSE_BYTES:
+            raise self._request.response_too_large()
+        # With a limit, `read` does not notice that the connection has ended early.
+        if response.length:
+            raise http.client.IncompleteRead(body, response.length)
+        return body
 
     def sendall(self, data: bytes) -> None:
         rest = memoryview(data)
