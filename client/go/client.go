@@ -1,8 +1,8 @@
 // Package dynamokv is the client for DynamoKV, an always-writable key-value store based on Amazon's Dynamo.
 //
-// It reads and writes values ([Client.Get], [Client.Put], [UpdateJSON]), updates documents ([Client.Document]), and
-// holds leases ([Client.WithLease]). For other requests, generate a client from the OpenAPI document, and let it send
-// them through [Client.Do].
+// It reads and writes values ([Client.Get], [Client.Put], [UpdateJSON]), updates documents ([Client.Document]), holds
+// leases ([Client.WithLease]), watches a key ([Client.Watch]) and lists a bucket ([Client.Keys]). For other requests,
+// generate a client from the OpenAPI document, and let it send them through [Client.Do].
 //
 // A call is retried on other nodes until its timeout, and the nodes treat all attempts of a write as one write. So do
 // not wrap calls in retries of your own, except with [Repeat]. A failed call returns an [*Error].
@@ -10,36 +10,70 @@ package dynamokv
 
 import (
 	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// Config says how to reach a cluster. Only Endpoints is required.
+// Config says how to reach a cluster. Only Endpoints is required. It hides the password when it is printed, logged or
+// encoded as JSON.
 type Config struct {
 	// Endpoints are the client ports of one or more nodes, such as "http://127.0.0.1:8081", or a proxy in front of them.
-	// A URL may have a path. A bare "host:port" means http.
+	// A URL may have a path. A bare "host:port" means https if there is a CAFile, and http otherwise.
 	Endpoints []string
 	// User and Password are sent with each request, unless User is empty.
 	User, Password string
 	// CAFile is a PEM file with the CAs to trust instead of the public ones. It is read for each new connection, so it
-	// can be rotated.
+	// can be rotated. With a CAFile, an http endpoint is refused.
 	CAFile string
-	// Timeout limits a call with all its retries. A context can only shorten it. The default is five seconds.
+	// Timeout limits a call with all its retries, from when it leaves the queue. A context can only shorten it, and also
+	// covers the queue. The default is five seconds.
 	Timeout time.Duration
+	// MaxConcurrency limits the calls in flight, apart from watches and leases. Others wait in a queue, and fail with the
+	// code client_busy after 30 seconds there. The default is 64.
+	MaxConcurrency int
 
-	binding string // The directory from which to reload the credentials, or empty.
+	binding        string // The directory from which to reload the credentials, or empty.
+	foundEndpoints string // The Endpoints as FindBinding has returned them, joined by commas.
+	foundCAFile    string // Likewise.
+}
+
+// Format implements [fmt.Formatter].
+func (c Config) Format(f fmt.State, verb rune) {
+	fmt.Fprintf(f, fmt.FormatString(f, verb), c.redacted())
+}
+
+// MarshalJSON implements [json.Marshaler], which structured loggers use.
+func (c Config) MarshalJSON() ([]byte, error) { return json.Marshal(c.redacted()) }
+
+func (c Config) redacted() any {
+	const hidden = "xxxxx"
+	if c.Password != "" {
+		c.Password = hidden
+	}
+	if strings.ContainsAny(strings.Join(c.Endpoints, ","), notInEndpoint) {
+		c.Endpoints = []string{hidden}
+	}
+	c.foundEndpoints = ""
+	type withoutMethods Config
+	return withoutMethods(c)
 }
 
 // A Client is safe for concurrent use. Create one, and share it among all goroutines.
 type Client struct {
-	config   Config
-	login    atomic.Pointer[login]
+	timeout  time.Duration
+	binding  string
+	login    atomic.Pointer[login] // Unlike a plain field, fmt does not show what it points to.
+	lanes    [laneCount]*lane
 	pool     pool
 	clock    clock
 	released sync.Map // By path, the time until which a lease that was just released is left to others.
@@ -55,27 +89,64 @@ func New(config Config) (*Client, error) {
 	if config.Timeout = cmp.Or(config.Timeout, 5*time.Second); config.Timeout < time.Millisecond {
 		return nil, invalid("a Timeout of %v is too short; write it as in 5*time.Second", config.Timeout)
 	}
+	if config.MaxConcurrency < 0 {
+		return nil, invalid("MaxConcurrency must not be negative, but is %d", config.MaxConcurrency)
+	}
+	if config.CAFile == config.foundCAFile && strings.Join(config.Endpoints, ",") != config.foundEndpoints &&
+		!slices.ContainsFunc(config.Endpoints, func(address string) bool { return !isPlaintext(address) }) {
+		// The caller has chosen plaintext, and has not asked for the binding's CA.
+		config.CAFile = ""
+	}
 	if _, err := loadCAs(config.CAFile); err != nil {
 		return nil, invalid("%v", err)
 	}
-	c := &Client{config: config}
+	c := &Client{timeout: config.Timeout, binding: config.binding}
+	c.lanes = [...]*lane{
+		plainLane: newLane(cmp.Or(config.MaxConcurrency, defaultConcurrency)),
+		leaseLane: newLane(defaultConcurrency),
+		watchLane: newLane(0),
+	}
 	c.login.Store(&login{config.User, config.Password})
-	c.pool.tokens = maxTokens
 	c.pool.next = rand.N(len(config.Endpoints))
-	for _, address := range config.Endpoints {
-		if address = strings.TrimSpace(address); !strings.Contains(address, "://") {
-			address = "http://" + address
+	for i, address := range config.Endpoints {
+		url, err := parseEndpoint(address, config.CAFile != "")
+		if err != nil {
+			return nil, invalid("endpoint %d %v", i+1, err)
 		}
-		u, err := url.Parse(address)
-		if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.User != nil ||
-			strings.ContainsAny(address, "?#") {
-			// The address is not quoted, because it may contain a password.
-			return nil, invalid("endpoint %d is not of the form http://host:port", len(c.pool.endpoints)+1)
+		e := &endpoint{url: url}
+		for kind, lane := range c.lanes {
+			e.transports[kind] = newTransport(config.CAFile, cap(lane.slots))
 		}
-		c.pool.endpoints = append(c.pool.endpoints,
-			&endpoint{url: strings.TrimRight(address, "/"), transport: newTransport(config.CAFile)})
+		c.pool.endpoints = append(c.pool.endpoints, e)
 	}
 	return c, nil
+}
+
+// These mark the parts of a URL in which a password could be.
+const notInEndpoint = "@?#"
+
+// parseEndpoint returns the URL without a trailing slash. Its errors do not quote the address, which may contain a
+// password.
+func parseEndpoint(address string, hasCA bool) (string, error) {
+	if address = strings.TrimSpace(address); !strings.Contains(address, "://") {
+		if hasCA {
+			address = "https://" + address
+		} else {
+			address = "http://" + address
+		}
+	}
+	u, err := url.Parse(address)
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || strings.ContainsAny(address, notInEndpoint) {
+		return "", errors.New("is not of the form http://host:port; pass a user and a password separately")
+	}
+	if hasCA && u.Scheme == "http" {
+		return "", errors.New("is http, which would send everything in the clear although a CA is given; use https, or omit the CA")
+	}
+	return strings.TrimRight(address, "/"), nil
+}
+
+func isPlaintext(address string) bool {
+	return strings.HasPrefix(strings.ToLower(strings.TrimSpace(address)), "http://")
 }
 
 // FromBinding returns a client for the cluster that [FindBinding] finds without a name.
@@ -91,7 +162,15 @@ func FromBinding() (*Client, error) {
 // with this Config follows a rotation of the binding's password and CA. The name of the directory is needed only if
 // there are several for DynamoKV. If there is none, FindBinding reads the variables DYNAMOKV_ENDPOINTS
 // (comma-separated), DYNAMOKV_USER, DYNAMOKV_PASSWORD and DYNAMOKV_CA_FILE.
+//
+// If you replace the Endpoints with http ones, the CA that it has found does not apply.
 func FindBinding(name string) (Config, error) {
+	config, err := findBinding(name)
+	config.foundEndpoints, config.foundCAFile = strings.Join(config.Endpoints, ","), config.CAFile
+	return config, err
+}
+
+func findBinding(name string) (Config, error) {
 	root := os.Getenv("SERVICE_BINDING_ROOT")
 	var found []string
 	if root != "" {
@@ -140,10 +219,10 @@ func readBinding(directory string) (Config, error) {
 // reloadLogin reports whether the binding has other credentials than those that a node has rejected. They are not
 // reloaded before that, because a new password can reach the pod before it reaches the nodes.
 func (c *Client) reloadLogin(rejected login) bool {
-	if c.config.binding == "" {
+	if c.binding == "" {
 		return false
 	}
-	current := login{readText(c.config.binding, "username"), readText(c.config.binding, "password")}
+	current := login{readText(c.binding, "username"), readText(c.binding, "password")}
 	// A file can be missing briefly while the binding is being updated.
 	if current == rejected || current.user == "" || current.password == "" {
 		return false
@@ -158,9 +237,9 @@ func readText(path ...string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// Close closes the idle connections. It does not interrupt calls or leases: cancel their contexts for that.
+// Close closes the idle connections. It does not interrupt calls, watches or leases: cancel their contexts for that.
 func (c *Client) Close() {
 	for _, e := range c.pool.endpoints {
-		e.transport.CloseIdleConnections()
+		e.closeIdleConnections()
 	}
 }

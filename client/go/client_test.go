@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/big"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -206,4 +207,89 @@ func TestDo(t *testing.T) {
 		behindProxy := must(New(Config{Endpoints: []string{proxy.URL}, Timeout: time.Minute}))
 		failsWith(t, errorOf(behindProxy.Do(request("HEAD", ""))), "invalid_response")
 	}
+}
+
+func TestJSONIsStoredAsMeantOrRefused(t *testing.T) {
+	db, key := connect(t)
+	type hidden struct {
+		sync.Mutex
+		n int
+	}
+	type named struct{ Name string }
+	for _, value := range []any{"\xff", map[string]int{"\xff": 1}, []any{struct{ named }{named{"\xff"}}}, &hidden{n: 1},
+		struct{ Err error }{errors.New("lost")}, *big.NewInt(7)} {
+		failsWith(t, errorOf(db.PutJSON(ctx, "b", key, value)), "invalid_argument")
+	}
+	type node struct {
+		sync.Mutex
+		*named
+		Parent *node `json:"-"`
+		At     time.Time
+		N      big.Int
+		Set    map[string]struct{}
+		Bytes  []byte
+	}
+	value := &node{Set: map[string]struct{}{"\ufffd": {}}, Bytes: []byte{0xff}}
+	value.Parent = value
+	must(db.PutJSON(ctx, "b", key, value))
+	equal(t, text(db.Get(ctx, "b", key)), `{"At":"0001-01-01T00:00:00Z","N":0,"Set":{"`+"\ufffd"+`":{}},"Bytes":"/w=="}`)
+}
+
+func TestWatchEndsWithItsContextOrAFinalError(t *testing.T) {
+	db, key := connect(t)
+	watching, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var seen []bool
+	for entry, err := range db.Watch(watching, "b", key) {
+		switch seen = append(seen, must(entry, err).Exists()); len(seen) {
+		case 1:
+			must(db.PutJSON(ctx, "b", key, 1))
+		case 2:
+			equal(t, db.Delete(ctx, "b", key), nil)
+		default:
+			time.AfterFunc(100*time.Millisecond, cancel)
+		}
+	}
+	equal(t, fmt.Sprint(seen), "[false true false]")
+
+	var errs []error
+	for _, err := range must(New(Config{Endpoints: []string{"127.0.0.1:1"}})).Watch(ctx, "b", key) {
+		errs = append(errs, err)
+	}
+	equal(t, len(errs), 1)
+	failsWith(t, errs[0], "unreachable")
+}
+
+func TestKeysAreBytesAndACanceledListingFails(t *testing.T) {
+	db, bucket := connect(t)
+	for _, key := range []string{"a b\xff", "a+b"} {
+		must(db.Put(ctx, bucket, key, nil))
+	}
+	var keys []string
+	for key, err := range db.Keys(ctx, bucket, Prefix("a ")) {
+		keys = append(keys, must(key, err))
+	}
+	equal(t, strings.Join(keys, ","), "a b\xff")
+
+	canceled, cancel := context.WithCancel(ctx)
+	cancel()
+	var last error
+	for _, last = range db.Keys(canceled, bucket) {
+	}
+	failsWith(t, last, "aborted")
+}
+
+func TestQueuedCallEndsWithItsContext(t *testing.T) {
+	arrived, done := make(chan bool), make(chan bool)
+	stuck := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { arrived <- true; <-done }))
+	defer stuck.Close()
+	defer close(done)
+	db := must(New(Config{Endpoints: []string{stuck.URL}, Timeout: time.Minute, MaxConcurrency: 1}))
+	go db.Get(ctx, "b", "first")
+	<-arrived
+	short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+	defer cancel()
+	err := errorOf(db.Put(short, "b", "second", nil))
+	failsWith(t, err, "timeout")
+	equal(t, err.(*Error).MaybeApplied, false)
 }

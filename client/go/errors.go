@@ -11,6 +11,7 @@ var (
 	ErrSiblings        error = &Error{Code: "siblings_unresolved", Message: "the key has several values"}
 	ErrConditionFailed error = &Error{Code: "precondition_failed", Message: "the condition is false"}
 	ErrNotRenewable    error = &Error{Code: "not_renewable", Message: "the value has reached its maximum age"}
+	ErrKeyLost         error = &Error{Code: "key_lost", Message: "a key has no intact copy"}
 	ErrLeaseHeld       error = &Error{Code: "lease_held", Message: "the lease was not released in time"}
 	ErrLeaseLost       error = &Error{Code: "lease_lost", Message: "the lease has ended before its release"}
 )
@@ -24,6 +25,7 @@ type Error struct {
 	//   - unreachable: no connection could be established
 	//   - connection_lost: the connection closed before the response was complete
 	//   - timeout: the client's timeout or the context's deadline has passed
+	//   - client_busy: the call has waited too long in the client's queue, and was not sent
 	//   - aborted: the context was canceled
 	//   - server_error: a 5xx status that is not from a node, but perhaps from a proxy
 	//   - invalid_response: any other response that is not from a node

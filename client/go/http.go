@@ -2,6 +2,7 @@ package dynamokv
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -52,6 +53,9 @@ func (c *Client) Do(request *http.Request) (*http.Response, error) {
 	}
 	call.timeout, _ = time.ParseDuration(call.query.Get("timeout_ms") + "ms")
 	call.wait, _ = time.ParseDuration(call.query.Get("wait_ms") + "ms")
+	if call.wait > 0 {
+		call.lane = watchLane
+	}
 	// A proxy's login page has no request ID.
 	call.accepts = func(r *response) bool {
 		return (r.StatusCode <= 300 || r.StatusCode == http.StatusNotModified) && r.Header.Get(requestIDHeader) != ""
@@ -91,13 +95,13 @@ func (c *Client) exchange(ctx context.Context, call *call, e *endpoint, timeout 
 		}
 		login, sent := *c.login.Load(), time.Now()
 		setHeaders(request, call, login)
-		r, err := roundTrip(e.transport, request)
+		r, err := roundTrip(e.transports[call.lane], request)
 		if err != nil {
 			failed := transportError(limited, e, err, isSent.Load())
 			failed.MaybeApplied = call.writes() && isSent.Load()
 			if failed.Code == "timeout" && ctx.Err() == nil {
 				// The idle connections may lead to the same frozen node.
-				e.transport.CloseIdleConnections()
+				e.closeIdleConnections()
 			}
 			return nil, failed
 		}
@@ -150,6 +154,8 @@ func transportError(ctx context.Context, e *endpoint, err error, isSent bool) *E
 		return &Error{Code: "aborted", Message: "canceled by the caller", cause: ctx.Err()}
 	case ctx.Err() != nil:
 		return &Error{Code: "timeout", Message: e.url + " did not respond in time", Retriable: true, cause: ctx.Err()}
+	case errors.As(err, new(*http.MaxBytesError)):
+		return failure("invalid_response", "the response from %s is over %d MiB; is it a DynamoKV node?", e.url, maxResponseBytes>>20)
 	case !isSent:
 		return &Error{Code: "unreachable", Message: fmt.Sprintf("cannot connect to %s: %v", e.url, err), Retriable: true, cause: err}
 	}
@@ -188,14 +194,17 @@ func responseError(call *call, e *endpoint, r *response) *Error {
 	return err
 }
 
-func newTransport(caFile string) *http.Transport {
+// newTransport takes 0 for any number of connections.
+func newTransport(caFile string, maxConnections int) *http.Transport {
 	return &http.Transport{
 		DialContext: dial,
 		DialTLSContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			return dialTLS(ctx, network, address, caFile)
 		},
+		// Limiting the calls is not enough: a call takes the first connection that is free, and its own handshake goes on.
+		MaxConnsPerHost: maxConnections,
 		// With the default of two, almost every parallel request would cost a handshake.
-		MaxIdleConnsPerHost: 256,
+		MaxIdleConnsPerHost: cmp.Or(maxConnections, 256),
 		// A node closes an idle connection after 60 seconds.
 		IdleConnTimeout:    50 * time.Second,
 		DisableCompression: true,

@@ -89,22 +89,30 @@ func (c *Client) WithLease(ctx context.Context, bucket, key string,
 
 func (l *lease) acquire(ctx context.Context, wait time.Duration) (token int64, err error) {
 	started := time.Now()
+	var yield time.Duration
 	if until, ok := l.client.released.Load(l.path); ok {
-		sleep(ctx, min(wait, time.Until(until.(time.Time))))
+		yield = time.Until(until.(time.Time))
 	}
 	var other claim
-	var seen Entry
+	seen := Entry{ETag: `W/"none"`}
 	for steps := yieldSteps; ; {
 		// The watch is short, because a frozen node is noticed only after it.
 		patience := min(wait-time.Since(started), time.Second)
 		if !seen.Exists() {
+			// Like the other clients, yield with a watch. A sleep ends sooner, and so would win most turns.
+			patience = min(patience, yield)
+		}
+		var entry Entry
+		if patience > 0 {
+			entry, err = l.watch(ctx, seen.ETag, patience)
+		}
+		if err == nil && entry.Siblings == nil && !seen.Exists() {
 			if token, err = l.tryClaim(ctx); token > 0 || err != nil {
 				return token, err
 			}
 			// The winner may already have released the lease, so only look.
-			seen.ETag, patience = `W/"none"`, 0
+			entry, err = l.watch(ctx, seen.ETag, 0)
 		}
-		entry, err := l.watch(ctx, seen.ETag, patience)
 		if err != nil {
 			return 0, err
 		}
@@ -124,18 +132,14 @@ func (l *lease) acquire(ctx context.Context, wait time.Duration) (token int64, e
 			held.Retriable = true
 			return 0, held
 		}
-		if !seen.Exists() {
-			sleep(ctx, time.Duration(steps)*yieldStep-rand.N(yieldStep))
-		}
+		yield = time.Duration(steps)*yieldStep - rand.N(yieldStep)
 	}
 }
 
 // watch returns an entry whose Siblings are nil if the key keeps its ETag.
 func (l *lease) watch(ctx context.Context, etag string, wait time.Duration) (Entry, error) {
 	call, _ := newCall(http.MethodGet, l.bucket, l.key, "", nil)
-	call.wait = max(wait, time.Millisecond)
-	call.query.Set("wait_ms", fmt.Sprint(call.wait.Milliseconds()))
-	call.header.Set("If-None-Match", etag)
+	call.waitForChange(etag, max(wait, time.Millisecond))
 	return l.client.fetchEntry(ctx, call)
 }
 
@@ -148,7 +152,7 @@ func (l *lease) tryClaim(ctx context.Context) (int64, error) {
 		return token, nil
 	}
 	// Remove a claim that cannot be used. If that fails too, it expires.
-	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.client.config.Timeout)
+	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.client.timeout)
 	defer cancel()
 	var failed *Error
 	switch {
@@ -195,7 +199,7 @@ func (l *lease) keepAlive(ctx context.Context) error {
 
 func (l *lease) write(ctx context.Context, options ...Option) (token int64, err error) {
 	started := time.Now()
-	options = append(options, ContentType(leaseType), TTL(l.ttl), MaxAge(l.ttl))
+	options = append(options, ContentType(leaseType), TTL(l.ttl), MaxAge(l.ttl), forLease)
 	version, err := l.client.PutJSON(ctx, l.bucket, l.key, l.claim, options...)
 	if err == nil {
 		l.etag, l.extended = version.ETag, started
@@ -206,7 +210,7 @@ func (l *lease) write(ctx context.Context, options ...Option) (token int64, err 
 // release returns false if the claim is known to have been gone.
 func (l *lease) release(ctx context.Context) bool {
 	for range 3 {
-		if !errors.Is(l.client.Delete(ctx, l.bucket, l.key, IfMatch(l.etag)), ErrConditionFailed) {
+		if !errors.Is(l.client.Delete(ctx, l.bucket, l.key, IfMatch(l.etag), forLease), ErrConditionFailed) {
 			break
 		}
 		if isOurs, err := l.isStillOurs(ctx); err == nil && !isOurs {
@@ -219,7 +223,7 @@ func (l *lease) release(ctx context.Context) bool {
 // isStillOurs checks whether the key has this claim, and if so adopts its ETag. A false condition does not prove that
 // the lease is lost, because an extension that failed or was interrupted may have changed the ETag.
 func (l *lease) isStillOurs(ctx context.Context) (bool, error) {
-	entry, err := l.client.Get(ctx, l.bucket, l.key, Consistent())
+	entry, err := l.client.Get(ctx, l.bucket, l.key, Consistent(), forLease)
 	var current claim
 	if err != nil || entry.Decode(&current) != nil || current.ID != l.claim.ID {
 		return false, err

@@ -27,6 +27,8 @@ const (
 	renewOptions  = "W PW TTL"
 	updateOptions = "R PR W PW NonAtomic ContentType" + expiryOptions
 	leaseOptions  = "TTL Wait"
+	watchOptions  = readOptions + " OnError"
+	keysOptions   = "R Prefix"
 )
 
 // Replacing makes a put or delete replace only the values of the read or write that returned this causal context.
@@ -82,6 +84,23 @@ func Wait(d time.Duration) Option {
 	return Option{"Wait", func(c *call) *Error { c.leaseWait = &d; return nil }}
 }
 
+// OnError makes [Client.Watch] call report for each failed read that it will repeat. Until one succeeds, changes go
+// unnoticed.
+func OnError(report func(error)) Option {
+	return Option{"OnError", func(c *call) *Error { c.onError = report; return nil }}
+}
+
+// Prefix limits [Client.Keys] to the keys that begin with it. This does not reduce the cluster's work.
+func Prefix(prefix string) Option {
+	if prefix == "" {
+		return Option{"Prefix", func(*call) *Error { return nil }}
+	}
+	return parameter("Prefix", "prefix", prefix)
+}
+
+// forLease is accepted by every call.
+var forLease = Option{"forLease", func(c *call) *Error { c.lane = leaseLane; return nil }}
+
 // Repeat sends a write as a further attempt of the one that has failed with err, so that the two take effect once. All
 // other arguments must be the same. After 50 seconds, it may fail with the code outcome_unknown. If err is nil, or says
 // that nothing was applied, the call is a new write.
@@ -131,9 +150,13 @@ func newCall(method, bucket, key, accepted string, options []Option) (*call, err
 	if bucket == "" || key == "" {
 		return nil, invalid("the bucket and the key must not be empty")
 	}
-	c := &call{method: method, path: "/v1/kv/" + escape(bucket) + "/" + escape(key), query: url.Values{}, header: http.Header{}}
+	return newCallTo(method, "/v1/kv/"+escape(bucket)+"/"+escape(key), accepted, options)
+}
+
+func newCallTo(method, path, accepted string, options []Option) (*call, error) {
+	c := &call{method: method, path: path, query: url.Values{}, header: http.Header{}}
 	for _, option := range options {
-		if !option.isIn(accepted) {
+		if !option.isIn(accepted) && option.name != forLease.name {
 			return nil, invalid("this call does not accept the option %q, but only: %s", option.name, accepted)
 		}
 		if err := option.apply(c); err != nil {

@@ -24,9 +24,7 @@ const (
 	// How often a write whose stamp was refused is sent again. These do not count as retries.
 	maxRestamps = 3
 	// An attempt with less time would only replace the last real error with a timeout.
-	minAttempt    = 50 * time.Millisecond
-	maxTokens     = 200
-	tokensPerCall = 0.1
+	minAttempt = 50 * time.Millisecond
 )
 
 // A call is what the application asks for. It is sent as a series of attempts.
@@ -38,15 +36,19 @@ type call struct {
 	accepts      func(*response) bool // Whether a response is a success. By default, only a 204 is.
 	timeout      time.Duration        // Replaces the client's.
 	wait         time.Duration        // The wait_ms of a watch, which does not count toward the timeout.
+	lane         laneKind
+	preferred    *endpoint // Is tried first, unless it has failed.
 
 	id           string
 	attempt      int
 	firstSent    time.Time
 	maybeApplied bool
+	servedBy     *endpoint // Is nil unless the call has succeeded.
 
 	// Options for the functions that make several calls.
 	nonAtomic bool
 	leaseWait *time.Duration
+	onError   func(error)
 }
 
 // writes is false for a renewal, which can be repeated without harm.
@@ -56,19 +58,24 @@ func (c *call) writes() bool {
 
 // send makes the attempts of a call. Its error is an *Error.
 func (c *Client) send(ctx context.Context, call *call) (*response, error) {
-	timeout := cmp.Or(call.timeout, c.config.Timeout)
+	call.id, call.attempt = cmp.Or(call.id, newID()), max(1, call.attempt)
+	lane := c.lanes[call.lane]
+	if err := lane.enter(ctx); err != nil {
+		return nil, call.failedWith(err)
+	}
+	defer lane.leave()
+	timeout := cmp.Or(call.timeout, c.timeout)
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline))
 	}
 	deadline, margin := time.Now().Add(timeout), min(minAttempt, timeout/10)
-	call.id, call.attempt = cmp.Or(call.id, newID()), max(1, call.attempt)
-	c.pool.addTokens(tokensPerCall)
+	lane.addTokens(tokensPerCall)
 
 	var tried, failing []*endpoint // failing has those that returned a node error.
 	var refund float64
 	var last *Error
 	for retry, quick, restamps, attempts := 0, 0, 0, 0; ; {
-		e := c.pool.pick(tried)
+		e := c.pool.pick(call.preferred, tried)
 		started := time.Now()
 		r, err := c.attempt(ctx, call, e, deadline, retry == maxRetries)
 		deadline = deadline.Add(min(call.wait, time.Since(started)))
@@ -76,9 +83,10 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 		if err == nil || (err.Status != 0 && !err.Retriable) {
 			// The call was served, so its earlier errors were those of single nodes, and not of the cluster (rules 7, 8).
 			c.pool.blame(failing, e)
-			c.pool.addTokens(refund)
+			lane.addTokens(refund)
 		}
 		if err == nil {
+			call.servedBy = e
 			return r, nil
 		}
 		isRefused := err.Code == "stamp_refused"
@@ -108,7 +116,7 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 		}
 		isFree := !counts || err.isUnavailable() || (wasSuspect && !err.isOverload() && c.pool.hasHealthy(tried))
 		if err.Retriable && !isRefused && ctx.Err() == nil && hasRetries &&
-			time.Until(deadline)-pause > margin && (isFree || c.pool.takeToken()) {
+			time.Until(deadline)-pause > margin && (isFree || lane.takeToken()) {
 			if err.isNodeError() && !err.isUnavailable() {
 				failing = append(failing, e)
 				if !isFree {
@@ -123,9 +131,14 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 		if attempts > 1 {
 			last.Message += fmt.Sprintf(" (after %d attempts)", attempts)
 		}
-		last.MaybeApplied, last.RequestID, last.FirstSent, last.nextAttempt = call.maybeApplied, call.id, call.firstSent, call.attempt
-		return nil, last
+		return nil, call.failedWith(last)
 	}
+}
+
+// failedWith adds to err what the application needs to repeat the call.
+func (c *call) failedWith(err *Error) *Error {
+	err.MaybeApplied, err.RequestID, err.FirstSent, err.nextAttempt = c.maybeApplied, c.id, c.firstSent, c.attempt
+	return err
 }
 
 // attempt stamps a write that no node can have executed yet (rule 3), and sends the call once.
@@ -140,7 +153,7 @@ func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, deadline
 	if write.writes() && write.attempt == 1 {
 		for i := 0; i < 2 && c.clock.needsSample(); i++ {
 			isOK := func(r *response) bool { return r.StatusCode == http.StatusOK }
-			_, err := c.exchange(ctx, &call{method: http.MethodGet, path: "/v1/time", accepts: isOK}, e, share())
+			_, err := c.exchange(ctx, &call{method: http.MethodGet, path: "/v1/time", accepts: isOK, lane: write.lane}, e, share())
 			// A retriable error would have hit the write too. After any other, such as a proxy's refusal, it goes ahead.
 			if err != nil && err.Retriable {
 				return nil, err
@@ -184,8 +197,8 @@ func (e *Error) settlesAllAttempts() bool {
 }
 
 type endpoint struct {
-	url       string
-	transport *http.Transport
+	url        string
+	transports [laneCount]*http.Transport
 
 	// The pool's mutex guards these.
 	failures int // Since it has last served a call.
@@ -194,17 +207,22 @@ type endpoint struct {
 	inFlight int
 }
 
-// A pool has what the calls of a client share: the health of the endpoints (rule 7), and the retry budget (rule 8).
+func (e *endpoint) closeIdleConnections() {
+	for _, transport := range e.transports {
+		transport.CloseIdleConnections()
+	}
+}
+
+// A pool tracks the health of a client's endpoints (rule 7).
 type pool struct {
 	endpoints []*endpoint
 	mutex     sync.Mutex
 	next      int
-	tokens    float64
 }
 
 // pick chooses the endpoint of an attempt, whose result must be recorded. tried is ordered from oldest to newest. An
 // endpoint in cooldown is still used if no other is left, so that no call fails because of this bookkeeping.
-func (p *pool) pick(tried []*endpoint) *endpoint {
+func (p *pool) pick(preferred *endpoint, tried []*endpoint) *endpoint {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
 	now := time.Now()
@@ -214,6 +232,8 @@ func (p *pool) pick(tried []*endpoint) *endpoint {
 			return 3 + len(tried) + i
 		case i >= 0:
 			return 3 + i
+		case e.failures == 0 && e == preferred:
+			return -1
 		case e.failures == 0 || (e.inFlight == 0 && now.After(e.coolDown)):
 			return 0
 		case !e.isSilent:
@@ -273,22 +293,6 @@ func (p *pool) hasHealthy(tried []*endpoint) bool {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
 	return slices.ContainsFunc(p.endpoints, func(e *endpoint) bool { return e.failures == 0 && !slices.Contains(tried, e) })
-}
-
-func (p *pool) addTokens(n float64) {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	p.tokens = min(maxTokens, p.tokens+n)
-}
-
-func (p *pool) takeToken() bool {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	if p.tokens < 1 {
-		return false
-	}
-	p.tokens--
-	return true
 }
 
 // A clock estimates cluster time. A node reads its time between the sending of a request and the arrival of the

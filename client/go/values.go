@@ -116,21 +116,14 @@ func (c *Client) Put(ctx context.Context, bucket, key string, value []byte, opti
 	return c.put(ctx, call, value)
 }
 
-// PutJSON is like [Client.Put], but stores the value as JSON.
+// PutJSON is like [Client.Put], but stores the value as JSON. It refuses two things that json.Marshal would silently
+// change: a string that is not UTF-8, and a struct of which no field is exported, such as most errors.
 func (c *Client) PutJSON(ctx context.Context, bucket, key string, value any, options ...Option) (Version, error) {
 	body, err := encode(value)
 	if err != nil {
 		return Version{}, err
 	}
 	return c.Put(ctx, bucket, key, body, append([]Option{ContentType(jsonType)}, options...)...)
-}
-
-func encode(value any) ([]byte, error) {
-	body, err := json.Marshal(value)
-	if err != nil {
-		return nil, invalid("cannot encode the value: %v", err)
-	}
-	return body, nil
 }
 
 func (c *Client) put(ctx context.Context, call *call, value []byte) (Version, error) {
