@@ -2,18 +2,24 @@
 #
 # A case has a new client with `endpoints` scripted servers (default: 1), and `closed` addresses at which nothing
 # listens. Their cluster time is an hour ahead of the machine's. The case runs once for each of its `calls` (default:
-# every kind of write), and makes the calls of its `steps` in order. The fields of a step are:
+# every kind of write), and makes the calls of its `steps` in order.
+#
+# With `tls`, the servers use TLS. With `ca`, which is the default then, the client has their CA. `address` is the form
+# in which the client gets each endpoint, with HOST for its host and port. The client always has the password "s3cret",
+# which no error may contain. The fields of a step are:
 #
 #   requests  what the call must send, in order, and what it gets in response. `/v1/time` is served, but not listed.
 #     attempt     the attempt number. It is required for a write.
 #     to          the server: A is the one that the client has used first, then B and C
 #     stamp       "same" as in the previous request. Otherwise it must be the present cluster time.
 #     connection  "reused" from earlier requests, or "new"
-#     gets        "ok", "hang up" (closes the connection), "silence", or a response with `status`, `code`,
-#                 `maybeApplied`, `headers` and `body`. After "silence" the client must reset the connection.
+#     gets        "ok", "hang up" (closes the connection), "silence", "garbage" (not HTTP), "too much" (like "ok",
+#                 but one byte over 64 MiB, in chunks), or a response with `status`, `code`, `maybeApplied`, `headers`
+#                 and `body`. After "silence" the client must reset the connection.
+#     afterMs     delays the response. `atMostInFlight` in the step bounds how many are delayed at a time.
 #     skipMs      sets cluster time forward, and reports it in the response
 #   told      what the caller is told: "ok" (the default), or the `code` and `maybeApplied` of an error
-#   times     makes that many calls, each with its own key, 16 at a time
+#   times     makes that many calls, each with its own key, and `atOnce` (default: 16) at a time
 #   always    instead of `requests`: the response to every request. `atMost` bounds their number.
 #   breaks    from now on, the first server that gets a request gives this response to all, and none of them is listed.
 #             `atMostBroken` bounds their number.
@@ -115,6 +121,23 @@ cases:
       - cancels: true
         requests: [{ attempt: 1, gets: silence }]
         told: { code: aborted, maybeApplied: true }
+
+  - name: so does one over TLS
+    tls: true
+    calls: [put]
+    steps:
+      - cancels: true
+        requests: [{ attempt: 1, gets: silence }]
+        told: { code: aborted, maybeApplied: true }
+
+  - name: and an attempt over TLS that times out
+    tls: true
+    timeoutMs: 4000
+    calls: [put]
+    steps:
+      - requests:
+          - { attempt: 1, gets: silence }
+          - { attempt: 2, stamp: same, connection: new, gets: ok }
 
   # Rules 5 to 8: one bad node fails no call.
 
@@ -289,3 +312,63 @@ cases:
         told: { code: invalid_response, maybeApplied: false }
       - requests: [{ attempt: 1, gets: { status: 200, body: <h1>Sign in</h1> } }]
         told: { code: invalid_response }
+
+  # Rules 11 to 14: the application comes to no harm. real-nodes.ts has what a script cannot show.
+
+  - name: calls beyond 64 wait in a queue, for longer than their timeout if necessary
+    timeoutMs: 6000
+    calls: [get]
+    steps:
+      - { times: 448, atOnce: 448, atMostInFlight: 64, requests: [{ gets: ok, afterMs: 1000 }] }
+
+  - name: a response over 64 MiB is refused, and not fetched again
+    calls: [get]
+    steps:
+      - { requests: [{ gets: too much }], told: *invalid }
+      - requests: [{ gets: ok }]
+
+  - name: an endpoint without a scheme means https if the client has a CA
+    tls: true
+    address: HOST
+    calls: [get]
+    steps:
+      - requests: [{ gets: ok }]
+
+  - name: and http if it has none
+    address: HOST
+    calls: [get]
+    steps:
+      - requests: [{ gets: ok }]
+
+  - name: an http endpoint together with a CA is refused
+    ca: true
+    calls: [get]
+    steps: &refusedEndpoint
+      - { requests: [], told: { code: invalid_argument } }
+
+  - { name: also in capitals, ca: true, address: "HTTP://HOST", calls: [get], steps: *refusedEndpoint }
+
+  - name: an endpoint with a password is refused, and not quoted
+    address: http://shop:s3cret@HOST
+    calls: [get]
+    steps: *refusedEndpoint
+
+  - { name: also without a user, address: "http://:s3cret@HOST", calls: [get], steps: *refusedEndpoint }
+  - { name: also without a scheme, address: "shop:s3cret@HOST", calls: [get], steps: *refusedEndpoint }
+  - {
+      name: also with another scheme,
+      address: "rediss://:s3cret@HOST",
+      calls: [get],
+      steps: *refusedEndpoint,
+    }
+  - { name: also in a query, address: "http://HOST?password=s3cret", calls: [get], steps: *refusedEndpoint }
+
+  - name: also if a slash makes the password look like a port and a path
+    address: http://localhost:1/s3cret@HOST
+    calls: [get]
+    steps: *refusedEndpoint
+
+  - name: the error about a server that does not speak HTTP does not quote the request's credentials
+    calls: [get]
+    steps:
+      - { always: garbage, told: { maybeApplied: false } }

@@ -5,10 +5,12 @@ import { expect } from "chai";
 import { load, YAML11_SCHEMA } from "js-yaml";
 import pLimit from "p-limit";
 import { SIBLINGS_TYPE, TIME_HEADER } from "../../common/api/http.ts";
+import { certificate } from "../support/certificates.ts";
 import { reservePorts } from "../support/real/free-ports.ts";
 import {
   errorResponse,
   type RecordedRequest,
+  type Script,
   type ScriptedResponse,
   ScriptedServer,
 } from "../support/clients/scripted-server.ts";
@@ -21,6 +23,9 @@ interface Case {
   readonly name: string;
   readonly endpoints?: number;
   readonly closed?: number;
+  readonly tls?: boolean;
+  readonly ca?: boolean;
+  readonly address?: string;
   readonly timeoutMs?: number;
   readonly calls?: readonly CallKind[];
   readonly steps: readonly Step[];
@@ -28,8 +33,10 @@ interface Case {
 
 interface Step {
   readonly requests?: readonly Exchange[];
-  readonly told?: "ok" | { readonly code: string; readonly maybeApplied?: boolean };
+  readonly told?: "ok" | { readonly code?: string; readonly maybeApplied?: boolean };
   readonly times?: number;
+  readonly atOnce?: number;
+  readonly atMostInFlight?: number;
   readonly always?: Response;
   readonly atMost?: number;
   readonly breaks?: Response;
@@ -45,6 +52,7 @@ interface Exchange {
   readonly stamp?: "same";
   readonly connection?: "reused" | "new";
   readonly gets: Response;
+  readonly afterMs?: number;
   readonly skipMs?: number;
 }
 
@@ -52,6 +60,8 @@ type Response =
   | "ok"
   | "hang up"
   | "silence"
+  | "garbage"
+  | "too much"
   | (ScriptedResponse & { readonly code?: string; readonly maybeApplied?: boolean });
 
 const CALLS = {
@@ -71,6 +81,10 @@ const CONCURRENCY = 16;
 const LONG_TIMEOUT_MS = 60_000;
 /** Far less than any `skipMs`, and more than a busy machine can delay a request. */
 const MAX_STAMP_ERROR_MS = 120_000;
+const MAX_RESPONSE_BYTES = 64 * 1024 * 1024;
+const LOGIN = { user: "shop", password: "s3cret" };
+const CREDENTIALS = btoa(`${LOGIN.user}:${LOGIN.password}`);
+const identity = certificate("first");
 
 /** Declares a test for each case. `commandLine` starts a driver (driver.ts). */
 export function describeContract(name: string, commandLine: string): void {
@@ -109,11 +123,13 @@ class CaseRun {
   readonly #keysById = new Map<unknown, string>();
   /** The requests of the current step, by key. */
   readonly #received = new Map<string, Received[]>();
-  #client!: Pick<Command, "client" | "endpoints" | "timeoutMs">;
+  #client!: Omit<Command, "call">;
   #step: Step = {};
   #last: Received | undefined;
   #broken: Response | undefined;
   #brokenRequests = 0;
+  #inFlight = 0;
+  #mostInFlight = 0;
   #offsetMs = 3_600_000;
   #keys = 0;
 
@@ -125,16 +141,19 @@ class CaseRun {
 
   async run(): Promise<void> {
     const { name, endpoints = 1, closed = 0, timeoutMs = LONG_TIMEOUT_MS, steps } = this.#case;
+    const { tls = false, ca = tls, address } = this.#case;
     const servers: ScriptedServer[] = [];
     for (let i = 0; i < endpoints; i++) {
-      servers.push(await ScriptedServer.start((request) => this.#serve(request, i, servers[i]!)));
+      const script: Script = (request) => this.#serve(request, i, servers[i]!);
+      servers.push(await ScriptedServer.start(script, tls ? identity : undefined));
       servers[i]!.nowMs = () => Date.now() + this.#offsetMs;
     }
     const addresses = [
-      ...servers.map(({ endpoint }) => endpoint),
+      ...servers.map(({ endpoint }) => address?.replace("HOST", new URL(endpoint).host) ?? endpoint),
       ...Array.from({ length: closed }, () => `http://127.0.0.1:${reservePorts([0])}`),
     ];
-    this.#client = { client: `${name}: ${this.#kind}`, endpoints: addresses, timeoutMs };
+    const caFile = ca ? identity.caFile : undefined;
+    this.#client = { client: `${name}: ${this.#kind}`, endpoints: addresses, timeoutMs, caFile, ...LOGIN };
     try {
       for (const step of steps) await this.#runStep(step);
     } finally {
@@ -148,9 +167,10 @@ class CaseRun {
     this.#step = step;
     this.#broken ??= step.breaks;
     this.#received.clear();
-    const limit = pLimit(CONCURRENCY);
+    const limit = pLimit(step.atOnce ?? CONCURRENCY);
     await Promise.all(Array.from({ length: step.times ?? 1 }, () => limit(() => this.#call(step))));
     expect([...this.#received.values()].flat(), "requests").to.have.length.at.most(step.atMost ?? Infinity);
+    expect(this.#mostInFlight, "requests in flight").to.be.at.most(step.atMostInFlight ?? Infinity);
     expect(this.#brokenRequests, "requests to the broken server").to.be.at.most(
       step.atMostBroken ?? Infinity,
     );
@@ -175,6 +195,9 @@ class CaseRun {
     const label = `${this.#kind} of ${key}`;
     if (told === "ok") expect(error, `${label}: ${error?.message}`).to.equal(undefined);
     else expect(error ?? {}, `${label}: ${error?.message ?? "succeeded"}`).to.include(told);
+    expect(error?.message ?? "", label)
+      .to.not.include(LOGIN.password)
+      .and.not.include(CREDENTIALS);
 
     for (const request of received) this.#checkSameCall(request, received[0]!, key);
     if (this.#step.always === "silence") {
@@ -188,13 +211,14 @@ class CaseRun {
   }
 
   #checkSameCall(request: Received, first: Received, key: string): void {
-    const identity = ({ method, target, headers, body }: Received): unknown[] => [
+    const essence = ({ method, target, headers, body }: Received): unknown[] => [
       method,
       target.replace(/timeout_ms=\d+/, ""),
       ...["x-dynamo-request-id", "x-dynamo-context", "if-match"].map((name) => headers[name]),
       body.toString(),
     ];
-    expect(identity(request)).to.deep.equal(identity(first));
+    expect(essence(request)).to.deep.equal(essence(first));
+    expect(request.headers.authorization).to.equal(`Basic ${CREDENTIALS}`);
     const id = request.headers["x-dynamo-request-id"];
     expect(id, "request ID").to.match(/^[!-~]{16,64}$/);
     expect(this.#keysById.get(id) ?? key, "the key of this request ID").to.equal(key);
@@ -203,7 +227,7 @@ class CaseRun {
   }
 
   async #check(request: Received, expected: Exchange, label: string): Promise<void> {
-    const { headers, previous, socket } = request;
+    const { headers, previous, socket, tcp } = request;
     if (expected.to !== undefined) expect(request.server, `${label}: server`).to.equal(expected.to);
     if (expected.connection === "new")
       expect(request.isNewConnection, `${label}: new connection`).to.equal(true);
@@ -212,7 +236,7 @@ class CaseRun {
     if (expected.gets === "silence")
       await until(`the connection of ${label} is reset`, () => {
         // If a FIN has come first, only a write notices the reset. An empty one cannot provoke it.
-        if (socket.writable) socket.write("");
+        if (tcp.writable) tcp.write("");
         return this.#resetSockets.has(socket);
       });
     if (this.#kind === "get") return;
@@ -241,9 +265,18 @@ class CaseRun {
     received.push(this.#last);
     // A request that the case does not expect succeeds, so that the call ends.
     const response = toScripted(exchange?.gets ?? this.#step.always ?? "ok", request);
-    if (exchange?.skipMs === undefined || typeof response === "string") return response;
+    if (typeof response === "string") return response;
+    if (exchange?.afterMs !== undefined) return this.#delay(response, exchange.afterMs);
+    if (exchange?.skipMs === undefined) return response;
     this.#offsetMs += exchange.skipMs;
     return { ...response, headers: { ...response.headers, [TIME_HEADER]: String(server.nowMs()) } };
+  }
+
+  async #delay(response: ScriptedResponse, delayMs: number): Promise<ScriptedResponse> {
+    this.#mostInFlight = Math.max(this.#mostInFlight, ++this.#inFlight);
+    await sleep(delayMs);
+    this.#inFlight -= 1;
+    return response;
   }
 }
 
@@ -255,6 +288,15 @@ function toScripted(response: Response, request: RecordedRequest) {
   if (response === "ok") return success(request);
   if (response === "silence") return "no_response";
   if (response === "hang up") return "hang_up";
+  if (response === "garbage") {
+    request.socket.end("SSH-2.0-OpenSSH_10.0\r\n\r\n");
+    return "no_response";
+  }
+  if (response === "too much") {
+    // Padding keeps the body valid, so nothing but its size is a reason to refuse it.
+    const valid = success(request);
+    return { ...valid, body: String(valid.body).padEnd(MAX_RESPONSE_BYTES + 1) };
+  }
   const { status, code, maybeApplied, headers } = response;
   if (code === undefined) return response;
   return errorResponse(status, { code, ...(maybeApplied !== undefined && { maybeApplied }) }, headers);

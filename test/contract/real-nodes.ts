@@ -6,6 +6,7 @@ import https from "node:https";
 import type { AddressInfo, Socket } from "node:net";
 import os from "node:os";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { clusterPasswordFrom } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
@@ -19,11 +20,12 @@ import { eventually, until } from "../support/until.ts";
 import { type Command, Driver, DRIVERS, type Reply } from "../support/clients/driver.ts";
 
 /**
- * What the contract's cases cannot show of the clients for Go and Java: leases, bindings, TLS and pools. The other
- * clients have such tests in test/integration/clients. `make test-clients` runs this file.
+ * What the contract's cases cannot show: leases, watches, listings, bindings, TLS and pools. Some tests run only for Go
+ * and Java, because the other clients have them in their own suites. `make test-clients` runs this file, and
+ * `LANGUAGES=Go,Bun` selects some of the drivers.
  */
 
-const LANGUAGES = ["Go", "Java"] as const;
+const LANGUAGES = (process.env["LANGUAGES"]?.split(",") ?? Object.keys(DRIVERS)) as (keyof typeof DRIVERS)[];
 const LONG_TIMEOUT_MS = 60_000;
 const identity = certificate("first");
 
@@ -72,9 +74,9 @@ class Application {
   }
 
   /** Returns a function that makes calls with a new client, which is created from the binding on the first. */
-  connect(timeoutMs = LONG_TIMEOUT_MS): (call: Call) => Promise<Reply> {
-    const client = String(this.#clients++);
-    return (call) => this.#driver.run({ client, endpoints: [], timeoutMs, bucket: "b", ...call });
+  connect(options: Partial<Command> = {}): (call: Call) => Promise<Reply> {
+    const client = { client: String(this.#clients++), endpoints: [], timeoutMs: LONG_TIMEOUT_MS, ...options };
+    return (call) => this.#driver.run({ ...client, bucket: "b", ...call });
   }
 
   close(): void {
@@ -90,7 +92,7 @@ async function ok(pending: Promise<Reply>): Promise<Reply> {
   return reply;
 }
 
-describe("the clients for Go and Java on real nodes, with a binding and TLS", () => {
+describe("the clients on real nodes, with a binding and TLS", () => {
   // A frozen node must be noticed as soon as in production.
   const harness = new LocalClusterHarness({ [ENV.timeoutScale]: "1" });
   const nodes = harness.nodes(3);
@@ -101,12 +103,21 @@ describe("the clients for Go and Java on real nodes, with a binding and TLS", ()
   let otherCa: string;
 
   /** The languages run at the same time, because most tests mainly wait. */
-  async function inEachLanguage(test: (app: Application) => Promise<void>): Promise<void> {
-    const results = await Promise.allSettled(applications.map(test));
+  async function inEachLanguage(
+    test: (app: Application) => Promise<void>,
+    apps = applications,
+  ): Promise<void> {
+    const results = await Promise.allSettled(apps.map(test));
     for (const [i, result] of results.entries())
       if (result.status === "rejected")
-        throw new Error(`${LANGUAGES[i]}: ${String(result.reason)}`, { cause: result.reason });
+        throw new Error(`${apps[i]!.language}: ${String(result.reason)}`, { cause: result.reason });
   }
+
+  const inGoAndJava = (test: (app: Application) => Promise<void>): Promise<void> =>
+    inEachLanguage(
+      test,
+      applications.filter(({ language }) => language === "Go" || language === "Java"),
+    );
 
   async function addUser(username: string): Promise<typeof login> {
     const { out } = expectCode(await harness.cli(3, ["user", "add", username, "--write", "*"]), 0);
@@ -158,7 +169,7 @@ describe("the clients for Go and Java on real nodes, with a binding and TLS", ()
   });
 
   it("escapes keys as the Node.js client does", () =>
-    inEachLanguage(async (app) => {
+    inGoAndJava(async (app) => {
       const run = app.connect();
       for (const key of ["a/../b", "50%25+?#&;=", "x\\y|[z] é😀"].map((name) => app.language + name)) {
         await ok(run({ call: "append", key, value: "v" }));
@@ -167,7 +178,7 @@ describe("the clients for Go and Java on real nodes, with a binding and TLS", ()
     }));
 
   it("keeps a connection for each parallel call, and survives the close of them all, as when a node stops", () =>
-    inEachLanguage(async (app) => {
+    inGoAndJava(async (app) => {
       const run = app.connect();
       const parallel = 16;
       for (let round = 0; round < 5; round++) {
@@ -186,7 +197,7 @@ describe("the clients for Go and Java on real nodes, with a binding and TLS", ()
     }));
 
   it("follows a rotation of the password and of the CA", () =>
-    inEachLanguage(async (app) => {
+    inGoAndJava(async (app) => {
       const old = await addUser(`${app.language.toLowerCase()}-old`);
       app.bind(old);
       const run = app.connect();
@@ -210,7 +221,7 @@ describe("the clients for Go and Java on real nodes, with a binding and TLS", ()
     }));
 
   it("waits for the lease of another client, and gets a higher token", () =>
-    inEachLanguage(async (app) => {
+    inGoAndJava(async (app) => {
       const key = `${app.language}-turns`;
       const first = await client.lease("b", key, { ttlSeconds: 600 });
       let watches = 0;
@@ -226,7 +237,7 @@ describe("the clients for Go and Java on real nodes, with a binding and TLS", ()
     }));
 
   it("withdraws a claim whose call was canceled", () =>
-    inEachLanguage(async (app) => {
+    inGoAndJava(async (app) => {
       const [run, key] = [app.connect(), `${app.language}-canceled`];
       app.handle = (request, response) => {
         if (request.method !== "PUT") return app.passOn(request, response);
@@ -241,14 +252,14 @@ describe("the clients for Go and Java on real nodes, with a binding and TLS", ()
     }));
 
   it("stops the work of a holder whose lease is deleted, or cannot be extended", () =>
-    inEachLanguage(async (app) => {
+    inGoAndJava(async (app) => {
       const [deleted, silent] = [`${app.language}-deleted`, `${app.language}-silent`];
       app.handle = (request, response) => {
         const isExtension = request.url!.includes(silent) && "if-match" in request.headers;
         if (!isExtension) app.passOn(request, response);
       };
       const replies = [deleted, silent].map((key) =>
-        app.connect(5_000)({ call: "lease", key, holdMs: 3_600_000 }),
+        app.connect({ timeoutMs: 5_000 })({ call: "lease", key, holdMs: 3_600_000 }),
       );
       await untilClaimed(deleted);
       await client.delete("b", deleted);
@@ -259,7 +270,7 @@ describe("the clients for Go and Java on real nodes, with a binding and TLS", ()
     const [frozen, ...others] = nodes.map((node) => node.client);
     const signal = (name: string) => process.kill(Number(readFileSync(nodes[0]!.pidFile, "utf8")), name);
     const holders = new Map<Application, Promise<Reply>>();
-    await inEachLanguage(async (app) => {
+    await inGoAndJava(async (app) => {
       const key = `${app.language}-frozen`;
       app.backends = [frozen!];
       let isClaimed = false;
@@ -267,13 +278,16 @@ describe("the clients for Go and Java on real nodes, with a binding and TLS", ()
         if (request.method === "PUT") response.once("finish", () => (isClaimed = true));
         app.passOn(request, response);
       };
-      holders.set(app, app.connect(5_000)({ call: "lease", key, ttlSeconds: 15, holdMs: 16_000 }));
+      holders.set(
+        app,
+        app.connect({ timeoutMs: 5_000 })({ call: "lease", key, ttlSeconds: 15, holdMs: 16_000 }),
+      );
       await until(() => isClaimed);
       app.backends = others;
     });
     signal("SIGSTOP");
     try {
-      await inEachLanguage(async (app) => {
+      await inGoAndJava(async (app) => {
         const next = await client.lease("b", `${app.language}-frozen`, { waitMs: 2 * LONG_TIMEOUT_MS });
         await next.release();
         expect((await ok(holders.get(app)!)).token).to.be.below(next.token);
@@ -283,36 +297,149 @@ describe("the clients for Go and Java on real nodes, with a binding and TLS", ()
     }
   });
 
-  it("connects to a node whose certificate is from the operator's CA", async () => {
+  it("does not show the password when the client or its configuration is logged", () =>
+    inEachLanguage(async (app) => {
+      const run = app.connect();
+      await ok(run({ call: "get", key: "k" }));
+      expect((await ok(run({ call: "print" }))).values!.join())
+        .to.not.include(login.password)
+        .and.not.include(btoa(`${login.username}:${login.password}`));
+    }));
+
+  it("applies the binding's CA to the caller's own endpoints, unless they are http", () =>
+    inEachLanguage(async (app) => {
+      const get = { call: "get", key: "k" } as const;
+      const plaintext = `http://${nodes[1]!.client}`;
+      for (const endpoint of [plaintext, `localhost:${(app.proxy.address() as AddressInfo).port}`])
+        await ok(app.connect({ binding: true, endpoints: [endpoint] })(get));
+      app.bind({ uri: plaintext });
+      expect((await app.connect()(get)).error?.code).to.equal("invalid_argument");
+    }));
+
+  it("lists the keys of a bucket in pages, and reports unreadable ones after all others", async () => {
+    const keys = ["a/1", "a/2 é😀", "a/50%25+", "a+b", "b"];
+    for (const key of keys) await client.put("listed", key, "v", { w: 3 });
+    await inEachLanguage(async (app) => {
+      const list = { call: "list", bucket: "listed" } as const;
+      const run = app.connect();
+      app.handle = (request, response) => {
+        request.url += "&limit=2";
+        app.passOn(request, response);
+      };
+      expect((await ok(run(list))).values).to.have.members(keys);
+      expect((await ok(run({ ...list, key: "a+" }))).values).to.deep.equal(["a+b"]);
+
+      const pages = [
+        { keys: ["first"], progress: 0.3, next: "p2", unreadable: 1 },
+        { keys: [], progress: 0.6, next: "p3" },
+        { keys: ["last"], progress: 1 },
+      ];
+      app.handle = (_, response) => response.end(JSON.stringify(pages.shift()));
+      const { values, error } = await run(list);
+      expect([values, error?.code]).to.deep.equal([["first", "last"], "key_lost"]);
+
+      app.handle = (_, response) => response.end("{}");
+      expect((await run(list)).error?.code).to.equal("invalid_response");
+    });
+  });
+
+  it("fails a call that stays queued for 30 seconds, but lets leases and watches pass the queue", () =>
+    inEachLanguage(async (app) => {
+      const [run, key] = [app.connect({ timeoutMs: 10 * LONG_TIMEOUT_MS }), `${app.language}-queue`];
+      const held: Parameters<Handler>[] = [];
+      app.handle = (request, response) =>
+        request.url!.includes("stuck") ? held.push([request, response]) : app.passOn(request, response);
+      const stuck = ok(run({ call: "burst", key: "stuck", times: 64 }));
+      await Promise.race([stuck, until(() => held.length === 64)]);
+      const queued = run({ call: "put", key, value: "queued" });
+      const watch = ok(run({ call: "watch", key, value: "changed" }));
+      await ok(run({ call: "lease", key: `${key}-lease`, holdMs: 11_000 }));
+      await client.put("b", key, "changed");
+      await watch;
+      expect((await queued).error).to.include({ code: "client_busy", maybeApplied: false });
+      for (const each of held) app.passOn(...each);
+      await stuck;
+      expect((await client.get("b", key)).text()).to.equal("changed");
+    }));
+
+  for (const [i, language] of LANGUAGES.entries())
+    it(`takes turns at a lease with Node.js: ${language}`, async () => {
+      const [key, holdMs, total] = [`${language}-shared`, 100, 48];
+      const run = applications[i]!.connect({ binding: true, endpoints: [`http://${nodes[1]!.client}`] });
+      await ok(run({ call: "lease", key }));
+      const turns = { driver: 0, node: 0 };
+      const take = {
+        driver: () => ok(run({ call: "lease", key, holdMs })),
+        node: () => client.lease("b", key).then((lease) => sleep(holdMs).then(() => lease.release())),
+      };
+      await Promise.all(
+        (["driver", "driver", "node", "node"] as const).map(async (side) => {
+          for (; turns.driver + turns.node < total; turns[side] += 1) await take[side]();
+        }),
+      );
+      expect(Math.min(turns.driver, turns.node), JSON.stringify(turns)).to.be.at.least(total / 3);
+    });
+
+  describe("with a node whose certificate is from the operator's CA", () => {
     const node = new SingleNode();
     const secure = node.clientPort + 3;
-    const issuer = await generateCa("single", ["localhost"]);
-    const file = path.join(node.directory, "issuer.pem");
-    writeFileSync(file, issuer.certificate + issuer.key);
-    try {
+    const issuerFile = path.join(node.directory, "issuer.pem");
+    let ca: string;
+
+    async function start(): Promise<void> {
       await node.spawn({
         settings: {
           "client-listen": `127.0.0.1:${secure}`,
           "plaintext-client-listen": `127.0.0.1:${node.clientPort}`,
           "admin-listen": `127.0.0.1:${node.clientPort + 4}`,
           "console-listen": new URL(node.admin).host,
-          "tls-issuer-file": file,
+          "tls-issuer-file": issuerFile,
           "tls-names": "localhost",
         },
       });
       await node.waitUntilServing();
-      await inEachLanguage(async (app) => {
-        app.bind({
-          uri: `https://localhost:${secure}`,
-          "ca.crt": issuer.certificate,
-          username: CLUSTER_USER,
-          password: clusterPasswordFrom(path.join(node.directory, "secret")),
-        });
-        await ok(app.connect()({ call: "put", key: app.language, value: "milk" }));
-        expect((await node.client.get("b", app.language)).text()).to.equal("milk");
-      });
-    } finally {
-      await node.remove();
     }
+
+    before(async () => {
+      const issuer = await generateCa("single", ["localhost"]);
+      ca = issuer.certificate;
+      writeFileSync(issuerFile, ca + issuer.key);
+      await start();
+    });
+    beforeEach(() => {
+      const password = clusterPasswordFrom(path.join(node.directory, "secret"));
+      for (const app of applications)
+        app.bind({ uri: `https://localhost:${secure}`, "ca.crt": ca, username: CLUSTER_USER, password });
+    });
+    after(() => node.remove());
+
+    for (const [i, language] of LANGUAGES.entries())
+      it(`serves 2,000 simultaneous gets with its defaults, and keeps a lease meanwhile: ${language}`, async () => {
+        const [run, key] = [applications[i]!.connect({ timeoutMs: undefined }), `${language}-burst`];
+        await ok(run({ call: "put", key: language, value: "milk" }));
+        let isHeld = true;
+        const lease = run({ call: "lease", key, ttlSeconds: 3, holdMs: 4_000 }).finally(
+          () => (isHeld = false),
+        );
+        await eventually(async () => !isHeld || (await node.client.get("b", key)).exists);
+        do await ok(run({ call: "burst", key: language, times: 2_000 }));
+        while (isHeld);
+        await ok(lease);
+        await run({ call: "close" });
+      });
+
+    it("watches a key through a restart of the node that outlasts a call's retries", async () => {
+      const watches = applications.map((app) =>
+        app.connect({ timeoutMs: undefined })({ call: "watch", key: "flag", value: "on" }),
+      );
+      await until(async () => (await node.metric("dynamokv_watch_waiting")) === applications.length);
+      await node.terminate("SIGKILL");
+      await sleep(6_000);
+      await start();
+      await node.client.put("b", "flag", "on");
+      await inEachLanguage(async (app) => {
+        expect((await ok(watches[applications.indexOf(app)]!)).values).to.deep.equal(["", "on"]);
+      });
+    });
   });
 });

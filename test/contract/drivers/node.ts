@@ -1,9 +1,11 @@
+import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import { inspect } from "node:util";
 import { DynamoClient, DynamoError } from "../../../client/client.ts";
 import type { Command, Reply } from "../../support/clients/driver.ts";
 
-/** The driver of the Node.js client. See test/support/clients/driver.ts. */
+/** The driver of the Node.js client, also under Bun. See test/support/clients/driver.ts. */
 
 interface State {
   readonly client: DynamoClient;
@@ -52,9 +54,34 @@ async function run(command: Command, { client, cancellation, lastError }: State)
       const { ttlSeconds } = command;
       const lease = await client.lease(bucket, key, ttlSeconds === undefined ? {} : { ttlSeconds });
       await sleep(command.holdMs);
-      await lease.release();
+      if (!(await lease.release())) throw lease.signal.reason;
       return { token: lease.token };
     }
+    case "burst": {
+      const gets = Array.from({ length: command.times! }, () => client.get(bucket, key));
+      await Promise.allSettled(gets);
+      await Promise.all(gets);
+      return {};
+    }
+    case "watch": {
+      const values: string[] = [];
+      for await (const { siblings } of client.watch(bucket, key)) {
+        values.push(siblings.map((sibling) => sibling.text()).join());
+        if (values.at(-1) === value) break;
+      }
+      return { values };
+    }
+    case "list": {
+      const values: string[] = [];
+      try {
+        for await (const name of client.keys(bucket, { prefix: key })) values.push(String(name));
+      } catch (error) {
+        return { values, ...toReply(error) };
+      }
+      return { values };
+    }
+    case "print":
+      return { values: [inspect(client, { depth: null, showHidden: true }), JSON.stringify(client)] };
     case "cancel":
       cancellation.abort();
       return {};
@@ -65,20 +92,34 @@ async function run(command: Command, { client, cancellation, lastError }: State)
   }
 }
 
-async function respond({ id, ...command }: Command & { id: number }): Promise<void> {
-  const { endpoints, timeoutMs } = command;
-  const options = timeoutMs === undefined ? {} : { timeoutMs };
-  const state = states.get(command.client) ?? {
-    client:
-      endpoints.length > 0 ? new DynamoClient({ endpoints, ...options }) : DynamoClient.fromBinding(options),
-    cancellation: new AbortController(),
+function connect({ endpoints, binding, timeoutMs, caFile, user, password }: Command): DynamoClient {
+  const options = {
+    ...(endpoints.length > 0 && { endpoints }),
+    ...(timeoutMs !== undefined && { timeoutMs }),
+    ...(caFile !== undefined && { ca: readFileSync(caFile, "utf8") }),
+    ...(user !== undefined && { user, password }),
   };
-  states.set(command.client, state);
-  const reply = await run(command, state).catch((error: unknown): Reply => {
-    if (!(error instanceof DynamoError)) throw error;
-    state.lastError = error;
-    return { error: { code: error.code, maybeApplied: error.maybeApplied, message: error.message } };
-  });
+  return binding || endpoints.length === 0
+    ? DynamoClient.fromBinding(options)
+    : new DynamoClient({ endpoints, ...options });
+}
+
+function toReply(error: unknown): Reply {
+  if (!(error instanceof DynamoError)) throw error;
+  return { error: { code: error.code, maybeApplied: error.maybeApplied, message: error.message } };
+}
+
+async function respond({ id, ...command }: Command & { id: number }): Promise<void> {
+  let state = states.get(command.client);
+  let reply: Reply;
+  try {
+    state ??= { client: connect(command), cancellation: new AbortController() };
+    states.set(command.client, state);
+    reply = await run(command, state);
+  } catch (error) {
+    reply = toReply(error);
+    if (state !== undefined) state.lastError = error as DynamoError;
+  }
   console.log(JSON.stringify({ id, ...reply }));
 }
 

@@ -49,6 +49,43 @@ def hold_blocking(client, bucket, key, seconds, **options):
     return lease.token
 
 
+async def burst_async(client, bucket, key, times):
+    return await asyncio.gather(*(client.get(bucket, key) for _ in range(times)), return_exceptions=True)
+
+
+def burst_blocking(client, bucket, key, times):
+    start = threading.Barrier(times)
+
+    def get():
+        start.wait()
+        client.get(bucket, key)
+
+    with ThreadPoolExecutor(times) as threads:
+        return [future.exception() for future in [threads.submit(get) for _ in range(times)]]
+
+
+async def iterate(items):
+    if IS_ASYNC:
+        async for item in items:
+            yield item
+    else:
+        while (item := await call(next, items, None)) is not None:
+            yield item
+
+
+def connect(command):
+    names = {"caFile": "ca_file", "user": "user", "password": "password", "endpoints": "endpoints"}
+    options = {name: command[field] for field, name in names.items() if command.get(field)}
+    if "timeoutMs" in command:
+        options["timeout"] = command["timeoutMs"] / 1000
+    kind = AsyncDynamoClient if IS_ASYNC else DynamoClient
+    return (kind.from_binding if command.get("binding") or not command["endpoints"] else kind)(**options)
+
+
+def to_reply(error):
+    return {"error": {"code": error.code, "maybeApplied": error.maybe_applied, "message": error.message}}
+
+
 async def run(command, state):
     client, bucket, key, value = state.client, command.get("bucket"), command.get("key"), command.get("value")
     options = {name: command[field] for name, field in [("if_match", "ifMatch"), ("if_absent", "ifAbsent")]
@@ -73,6 +110,27 @@ async def run(command, state):
             hold = hold_async if IS_ASYNC else hold_blocking
             ttl = {"ttl": command["ttlSeconds"]} if "ttlSeconds" in command else {}
             return {"token": await call(hold, client, bucket, key, command.get("holdMs", 0) / 1000, **ttl)}
+        case "burst":
+            for result in await call(burst_async if IS_ASYNC else burst_blocking, client, bucket, key, command["times"]):
+                if isinstance(result, Exception):
+                    raise result
+        case "watch":
+            values = []
+            async for entry in iterate(client.watch(bucket, key)):
+                values.append(",".join(each.text() for each in entry.siblings))
+                if values[-1] == value:
+                    break
+            return {"values": values}
+        case "list":
+            values = []
+            try:
+                async for name in iterate(client.keys(bucket, prefix=key)):
+                    values.append(name)
+            except DynamoError as error:
+                return {"values": values, **to_reply(error)}
+            return {"values": values}
+        case "print":
+            return {"values": [repr(client), repr(vars(client))]}
         case "cancel":
             for task in state.cancelable:
                 task.cancel()
@@ -83,19 +141,17 @@ async def run(command, state):
 
 
 async def respond(command):
-    if command["client"] not in states:
-        options = {"timeout": command["timeoutMs"] / 1000} if "timeoutMs" in command else {}
-        kind = AsyncDynamoClient if IS_ASYNC else DynamoClient
-        client = kind(command["endpoints"], **options) if command["endpoints"] else kind.from_binding(**options)
-        states[command["client"]] = SimpleNamespace(client=client, cancelable=[], error=None)
-    state = states[command["client"]]
+    state = states.get(command["client"]) or SimpleNamespace(client=None, cancelable=[], error=None)
     if command.get("cancelable"):
         state.cancelable.append(asyncio.current_task())
     try:
+        if state.client is None:
+            state.client = connect(command)
+            states[command["client"]] = state
         reply = await run(command, state)
     except DynamoError as error:
         state.error = error
-        reply = {"error": {"code": error.code, "maybeApplied": error.maybe_applied, "message": error.message}}
+        reply = to_reply(error)
     except asyncio.CancelledError:
         # A canceled task is told nothing, so it must assume the worst.
         reply = {"error": {"code": "aborted", "maybeApplied": True, "message": "canceled"}}
@@ -106,7 +162,7 @@ async def respond(command):
 
 
 async def main():
-    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(256))
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1024))
     tasks = set()
     while line := await asyncio.to_thread(sys.stdin.readline):
         tasks.add(task := asyncio.create_task(respond(json.loads(line))))

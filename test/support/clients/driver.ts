@@ -12,18 +12,47 @@ import { fileURLToPath } from "node:url";
  */
 
 export interface Command {
-  /** The name of a client. The first command with this name creates it, from `endpoints` and `timeoutMs`. */
+  /**
+   * The name of a client. The first command with this name creates it, from the fields up to `password`. If the library
+   * refuses them, the reply is its error with the code invalid_argument, and the name stays unused.
+   */
   readonly client: string;
   /** If it is empty, the client reads the service binding. */
   readonly endpoints: readonly string[];
+  /** The client reads the service binding although it has `endpoints`, which replace the binding's. */
+  readonly binding?: boolean;
   readonly timeoutMs?: number | undefined;
+  readonly caFile?: string | undefined;
+  readonly user?: string;
+  readonly password?: string;
+
   /**
    * - "increment" adds 1 to the field `value` of a document.
    * - "append" is the client's atomic update. It adds `value` to a JSON array of strings, or creates one.
-   * - "lease" waits for the key's lease, with the default wait. Then it waits for `holdMs`, and releases it.
+   * - "lease" waits for the key's lease, with the default wait. Then it waits for `holdMs`, and releases it. If the lease
+   *   was lost meanwhile, the error is lease_lost.
+   * - "burst" starts `times` gets of the key at once, each in its own task or thread, and waits for all of them. It
+   *   replies with the error of any that has failed.
+   * - "watch" watches the key until its only value is `value`. Its `values` have one text for each entry that the watch
+   *   has yielded: the siblings joined by commas, so "" for a missing key.
+   * - "list" lists the keys of the bucket that begin with `key`, if that is given. They are its `values`, which it
+   *   also has if the listing has ended with an error.
+   * - "print" has as its `values` the client and its configuration, in each way in which an application might log them.
    * - "cancel" cancels the client's calls that are `cancelable`, and "close" closes and forgets the client.
    */
-  readonly call: "get" | "put" | "delete" | "increment" | "append" | "lease" | "cancel" | "close";
+  readonly call:
+    | "get"
+    | "put"
+    | "delete"
+    | "increment"
+    | "append"
+    | "lease"
+    | "burst"
+    | "watch"
+    | "list"
+    | "print"
+    | "cancel"
+    | "close";
   readonly bucket?: string;
   readonly key?: string;
   /** A put stores it as text. */
@@ -37,6 +66,8 @@ export interface Command {
   /** For a lease. In Go and Java, its loss ends the wait with the error lease_lost. */
   readonly holdMs?: number;
   readonly ttlSeconds?: number;
+  /** For a burst. */
+  readonly times?: number;
 
   readonly cancelable?: boolean;
   /** Repeats the client's last write that failed, in the way that its documentation advises. */
@@ -63,6 +94,7 @@ const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 /** The command line of each driver, in the repository's root. `make drivers` builds all but the first. */
 export const DRIVERS = {
   "Node.js": `"${process.execPath}" test/contract/drivers/node.ts`,
+  Bun: ".local/drivers/bun/node_modules/.bin/bun test/contract/drivers/node.ts",
   Python: "python3 -B test/contract/drivers/python.py threads",
   "Python with asyncio": ".local/e2e-python/bin/python -B test/contract/drivers/python.py asyncio",
   Go: ".local/drivers/go",

@@ -1,5 +1,7 @@
 import http from "node:http";
+import https from "node:https";
 import type { AddressInfo, Socket } from "node:net";
+import type { TestCertificate } from "../certificates.ts";
 
 /** A real HTTP server on loopback that returns scripted responses and records the requests. */
 
@@ -9,6 +11,8 @@ export interface RecordedRequest {
   readonly headers: http.IncomingHttpHeaders;
   readonly body: Buffer;
   readonly socket: Socket;
+  /** The same as `socket`, or the one below it with TLS. */
+  readonly tcp: Socket;
 }
 
 export interface ScriptedResponse {
@@ -34,19 +38,25 @@ export class ScriptedServer {
   /** Gets the client's port, and delays the answer to a probe. */
   onProbe: ((port: number) => Promise<void>) | undefined;
   readonly #server: http.Server;
+  readonly #tcpByPort = new Map<number | undefined, Socket>();
   #endpoint = "";
 
   private constructor(server: http.Server) {
     this.#server = server;
   }
 
-  static async start(script: Script): Promise<ScriptedServer> {
-    const server = Object.assign(http.createServer(), { httpAllowHalfOpen: true });
+  /** With an `identity`, it serves TLS. */
+  static async start(script: Script, identity?: TestCertificate): Promise<ScriptedServer> {
+    const server = identity ? https.createServer({ ...identity, allowHalfOpen: true }) : http.createServer();
+    Object.assign(server, { httpAllowHalfOpen: true });
     const scripted = new ScriptedServer(server);
-    server.on("connection", () => (scripted.connections += 1));
+    server.on("connection", (tcp: Socket) => {
+      scripted.connections += 1;
+      scripted.#tcpByPort.set(tcp.remotePort, tcp);
+    });
     server.on("request", (request, response) => void scripted.#serve(request, response, script));
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-    scripted.#endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    scripted.#endpoint = `${identity ? "https" : "http"}://127.0.0.1:${(server.address() as AddressInfo).port}`;
     return scripted;
   }
 
@@ -62,6 +72,7 @@ export class ScriptedServer {
   }
 
   async #serve(request: http.IncomingMessage, response: http.ServerResponse, script: Script): Promise<void> {
+    const tcp = this.#tcpByPort.get(request.socket.remotePort)!;
     const chunks: Buffer[] = [];
     for await (const chunk of request as AsyncIterable<Buffer>) chunks.push(chunk);
     const { method = "", url: target = "", headers } = request;
@@ -74,7 +85,7 @@ export class ScriptedServer {
       response.writeHead(200, { "X-Dynamo-Time-Ms": this.nowMs() }).end();
       return;
     }
-    const recorded = { method, target, headers, body: Buffer.concat(chunks), socket: request.socket };
+    const recorded = { method, target, headers, body: Buffer.concat(chunks), socket: request.socket, tcp };
     this.requests.push(recorded);
     const scriptedResponse = await script(recorded, this.requests.length);
     if (scriptedResponse === "no_response") return;

@@ -2,12 +2,16 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log"
+	"log/slog"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -17,8 +21,10 @@ import (
 type command struct {
 	ID                                        int
 	Client, Call, Bucket, Key, Value          string
+	CAFile, User, Password                    string
+	Binding                                   bool
 	Endpoints                                 []string
-	TimeoutMs, HoldMs, TTLSeconds             int
+	TimeoutMs, HoldMs, TTLSeconds, Times      int
 	Context, IfMatch                          *string
 	IfAbsent, Consistent, Cancelable, Repeats bool
 }
@@ -26,6 +32,7 @@ type command struct {
 type reply map[string]any
 
 type state struct {
+	config     dynamokv.Config
 	db         *dynamokv.Client
 	cancelable context.Context
 	cancel     func()
@@ -46,35 +53,40 @@ func main() {
 		}
 		s := states[c.Client]
 		if s == nil {
-			s = newState(c)
+			var err error
+			if s, err = newState(c); err != nil {
+				respond(c, s, reply{}, err)
+				continue
+			}
 			states[c.Client] = s
 		}
 		if c.Call == "close" {
 			delete(states, c.Client)
 		}
-		go respond(c, s)
+		go func() {
+			result, err := run(c, s)
+			respond(c, s, result, err)
+		}()
 	}
 }
 
-func newState(c command) *state {
-	config := dynamokv.Config{Endpoints: c.Endpoints}
-	var err error
-	if len(c.Endpoints) == 0 {
-		if config, err = dynamokv.FindBinding(""); err != nil {
-			log.Fatal(err)
+func newState(c command) (s *state, err error) {
+	s = &state{config: dynamokv.Config{CAFile: c.CAFile, User: c.User, Password: c.Password}}
+	if c.Binding || len(c.Endpoints) == 0 {
+		if s.config, err = dynamokv.FindBinding(""); err != nil {
+			return s, err
 		}
 	}
-	config.Timeout = time.Duration(c.TimeoutMs) * time.Millisecond
-	s := &state{}
-	if s.db, err = dynamokv.New(config); err != nil {
-		log.Fatal(err)
+	if len(c.Endpoints) > 0 {
+		s.config.Endpoints = c.Endpoints
 	}
+	s.config.Timeout = time.Duration(c.TimeoutMs) * time.Millisecond
 	s.cancelable, s.cancel = context.WithCancel(context.Background())
-	return s
+	s.db, err = dynamokv.New(s.config)
+	return s, err
 }
 
-func respond(c command, s *state) {
-	result, err := run(c, s)
+func respond(c command, s *state, result reply, err error) {
 	mutex.Lock()
 	defer mutex.Unlock()
 	if err != nil {
@@ -83,7 +95,10 @@ func respond(c command, s *state) {
 			log.Fatal(err)
 		}
 		s.lastError = err
-		result = reply{"error": reply{"code": failed.Code, "maybeApplied": failed.MaybeApplied, "message": err.Error()}}
+		if c.Call != "list" {
+			clear(result)
+		}
+		result["error"] = reply{"code": failed.Code, "maybeApplied": failed.MaybeApplied, "message": err.Error()}
 	}
 	result["id"] = c.ID
 	json.NewEncoder(os.Stdout).Encode(result)
@@ -98,11 +113,7 @@ func run(c command, s *state) (reply, error) {
 	switch c.Call {
 	case "get":
 		entry, err := s.db.Get(ctx, c.Bucket, c.Key, options...)
-		values := []string{}
-		for _, sibling := range entry.Siblings {
-			values = append(values, string(sibling.Value))
-		}
-		return reply{"values": values, "context": entry.Context, "etag": entry.ETag}, err
+		return reply{"values": textsOf(entry), "context": entry.Context, "etag": entry.ETag}, err
 	case "put":
 		options = append(options, dynamokv.ContentType("text/plain; charset=utf-8"))
 		version, err := s.db.Put(ctx, c.Bucket, c.Key, []byte(c.Value), options...)
@@ -128,6 +139,47 @@ func run(c command, s *state) (reply, error) {
 			}
 			return nil
 		}, options...)
+	case "burst":
+		results := make(chan error)
+		for range c.Times {
+			go func() {
+				_, err := s.db.Get(ctx, c.Bucket, c.Key)
+				results <- err
+			}()
+		}
+		var err error
+		for range c.Times {
+			err = cmp.Or(err, <-results)
+		}
+		return reply{}, err
+	case "watch":
+		values := []string{}
+		for entry, err := range s.db.Watch(ctx, c.Bucket, c.Key) {
+			if err != nil {
+				return reply{}, err
+			}
+			text := strings.Join(textsOf(entry), ",")
+			if values = append(values, text); text == c.Value {
+				break
+			}
+		}
+		return reply{"values": values}, nil
+	case "list":
+		values := []string{}
+		for key, err := range s.db.Keys(ctx, c.Bucket, dynamokv.Prefix(c.Key)) {
+			if err != nil {
+				return reply{"values": values}, err
+			}
+			values = append(values, key)
+		}
+		return reply{"values": values}, nil
+	case "print":
+		var text strings.Builder
+		for _, each := range []any{s.db, s.config, &s.config, struct{ Store dynamokv.Config }{s.config}} {
+			fmt.Fprintf(&text, "%v %+[1]v %#[1]v %[1]s %[1]d\n", each)
+			slog.New(slog.NewJSONHandler(&text, nil)).Info("connected", "to", each)
+		}
+		return reply{"values": []string{text.String()}}, nil
 	case "cancel":
 		s.cancel()
 	case "close":
@@ -136,6 +188,14 @@ func run(c command, s *state) (reply, error) {
 		log.Fatalf("unknown call %q", c.Call)
 	}
 	return reply{}, nil
+}
+
+func textsOf(entry dynamokv.Entry) []string {
+	texts := []string{}
+	for _, sibling := range entry.Siblings {
+		texts = append(texts, string(sibling.Value))
+	}
+	return texts
 }
 
 func optionsOf(c command, s *state) (options []dynamokv.Option) {
