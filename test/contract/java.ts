@@ -40,6 +40,8 @@ describe("the Java client in an application", function () {
   const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-java-"));
   const env = { ...process.env, DYNAMOKV_ENDPOINTS: `http://${address}`, JAVA_TOOL_OPTIONS: LIGHT };
   const client = new DynamoClient({ endpoints: [address], timeoutMs: 60_000 });
+  /** Receives the traces of the example. */
+  let collector: ScriptedServer;
 
   async function shell(commands: string, timeout = 120_000): Promise<string> {
     const { stdout } = await promisify(execFile)("bash", ["-euc", commands], {
@@ -78,8 +80,12 @@ describe("the Java client in an application", function () {
     }
   }
 
-  before(async () => void expectCode(await harness.up("--nodes", "1"), 0));
+  before(async () => {
+    collector = await ScriptedServer.start(() => ({ status: 200 }));
+    expectCode(await harness.up("--nodes", "1"), 0);
+  });
   after(async () => {
+    await collector.stop();
     client.close();
     rmSync(scratch, { recursive: true });
     await harness.remove();
@@ -132,7 +138,6 @@ describe("the Java client in an application", function () {
     expect(libraries.match(/lib\/okhttp-.*/g), "copies of OkHttp").to.have.length(1);
 
     const { out } = expectCode(await harness.cli(1, ["user", "add", "shop", "--write", "*"]), 0);
-    const collector = await ScriptedServer.start(() => ({ status: 200 }));
     const variables = {
       DYNAMOKV_USER: "shop",
       DYNAMOKV_PASSWORD: /PASSWORD=(\S+)/.exec(out)![1]!,
@@ -149,6 +154,6 @@ describe("the Java client in an application", function () {
         /^{"user_name":"eve","logged_in":"2\d{3}-.*Z"}$/,
       );
       await until(() => collector.requests.some(({ body }) => body.includes("/cart/{product}")));
-    }).finally(() => collector.stop());
+    });
   });
 });
