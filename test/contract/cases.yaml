@@ -13,9 +13,9 @@
 #     to          the server: A is the one that the client has used first, then B and C
 #     stamp       "same" as in the previous request. Otherwise it must be the present cluster time.
 #     connection  "reused" from earlier requests, or "new"
-#     gets        "ok", "hang up" (closes the connection), "silence", "garbage" (not HTTP), "too much" (like "ok",
-#                 but one byte over 64 MiB, in chunks), or a response with `status`, `code`, `maybeApplied`, `headers`
-#                 and `body`. After "silence" the client must reset the connection.
+#     gets        "ok", "hang up" (closes the connection), "silence", "garbage" (not HTTP), "half" (of a body),
+#                 "too much" (like "ok", but one byte over 64 MiB, in chunks), or a response with `status`, `code`,
+#                 `maybeApplied`, `headers` and `body`. After "silence" the client must reset the connection.
 #     afterMs     delays the response. `atMostInFlight` in the step bounds how many are delayed at a time.
 #     skipMs      sets cluster time forward, and reports it in the response
 #   told      what the caller is told: "ok" (the default), or the `code` and `maybeApplied` of an error
@@ -306,7 +306,12 @@ cases:
       - requests: [{ gets: { status: 404, code: not_found } }]
         told: { code: not_found, maybeApplied: false }
 
-  - name: nor for a successful write
+  - name: nor does a response that was cut off
+    calls: [get]
+    steps:
+      - requests: [{ gets: half }, { gets: ok }]
+
+  - name: no answer of a proxy passes for a successful write
     steps:
       - requests: [{ attempt: 1, gets: { status: 307, headers: { Location: /login } } }]
         told: { code: invalid_response, maybeApplied: false }

@@ -61,6 +61,7 @@ type Response =
   | "hang up"
   | "silence"
   | "garbage"
+  | "half"
   | "too much"
   | (ScriptedResponse & { readonly code?: string; readonly maybeApplied?: boolean });
 
@@ -290,6 +291,10 @@ function toScripted(response: Response, request: RecordedRequest) {
   if (response === "hang up") return "hang_up";
   if (response === "garbage") {
     request.socket.end("SSH-2.0-OpenSSH_10.0\r\n\r\n");
+    return "no_response";
+  }
+  if (response === "half") {
+    request.socket.end("HTTP/1.1 200 OK\r\nX-Dynamo-Context: written\r\nContent-Length: 2\r\n\r\n{");
     return "no_response";
   }
   if (response === "too much") {

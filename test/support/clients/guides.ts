@@ -1,12 +1,13 @@
-import { execFile } from "node:child_process";
-import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { execFile, spawn } from "node:child_process";
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
+import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { expectCode, LocalClusterHarness } from "../real/local-cluster-harness.ts";
-import { findBlocks } from "../shell-blocks.ts";
+import { findBlocks, readBlocks } from "../shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 const GENERATOR_HEADING = "\n## Generate a client for other requests\n";
@@ -67,6 +68,31 @@ export function describeGuides({ withGenerators }: { withGenerators: boolean }):
           await shell(await setUp(prepare!), i === 0 ? clone : app);
           writeFileSync(path.join(app, files[i]!), findBlocks(part, language).join("\n"));
           expect(await shell(await setUp(run!), app)).to.equal(findBlocks(part, "text")[0]);
+        }
+      });
+
+    if (!withGenerators)
+      it("follows a feature flag in Go, and keeps it after a typo", async () => {
+        const app = path.join(scratch, "flags");
+        mkdirSync(app);
+        writeFileSync(path.join(app, "main.go"), readBlocks("docs/how-to/feature-flags.md", "go").join("\n"));
+        await shell(
+          `go mod init myapp; go mod edit -replace "dynamokv.io/client/go=${ROOT}client/go"; go mod tidy; go build`,
+          app,
+        );
+        const put = async (value: string) =>
+          expectCode(await harness.cli(3, ["put", "config.lww", "flags", `{"newCheckout":${value}}`]), 0);
+        await put("true");
+        const program = spawn(path.join(app, "myapp"), { env, stdio: ["ignore", "pipe", "ignore"] });
+        try {
+          const lines = createInterface(program.stdout)[Symbol.asyncIterator]();
+          expect((await lines.next()).value).to.equal("newCheckout: true");
+          await put('"no"');
+          expect((await lines.next()).value).to.equal("newCheckout: true");
+          await put("false");
+          expect((await lines.next()).value).to.equal("newCheckout: false");
+        } finally {
+          program.kill();
         }
       });
 

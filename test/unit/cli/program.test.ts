@@ -2,6 +2,8 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
+import { Command } from "commander";
+import { addGlobalOptions, globalOptions, openAdmins, openClient } from "../../../cli/global-options.ts";
 import {
   errorResponse,
   noValue,
@@ -11,6 +13,7 @@ import {
   severalValues,
   written,
 } from "../../support/clients/scripted-server.ts";
+import { certificate, type TestCertificate } from "../../support/certificates.ts";
 import { cli } from "../../support/clients/run-cli.ts";
 
 describe("dynamokv", () => {
@@ -23,8 +26,8 @@ describe("dynamokv", () => {
     await Promise.all(servers.splice(0).map((server) => server.stop()));
   });
 
-  async function serve(script: Script): Promise<ScriptedServer> {
-    const server = await ScriptedServer.start(script);
+  async function serve(script: Script, identity?: TestCertificate): Promise<ScriptedServer> {
+    const server = await ScriptedServer.start(script, identity);
     servers.push(server);
     return server;
   }
@@ -120,6 +123,61 @@ describe("dynamokv", () => {
       }
       expect(server.requests).to.have.length(0);
     });
+  });
+
+  describe("with a CA", () => {
+    const identity = certificate("first");
+    const withCa = ["--ca-file", identity.caFile];
+    const commands = [
+      ["get", "b", "k", "--endpoint"],
+      ["ring", "show", "--user", "ada", "--admin"],
+    ];
+    afterEach(() => {
+      delete process.env["DYNAMOKV_CA_FILE"];
+      delete process.env["DYNAMOKV_ENDPOINTS"];
+    });
+
+    it("uses TLS for an address without a scheme", async () => {
+      for (const command of commands) {
+        const server = await serve(() => oneValue("1"), identity);
+        const { err } = await cli([...command, new URL(server.endpoint).host, ...withCa]);
+        expect(server.requests, err).to.not.have.length(0);
+      }
+    });
+
+    it("refuses an http URL, unless it is a flag and the CA is from the environment", async () => {
+      for (const command of commands) {
+        const server = await serve(() => oneValue("1"));
+        process.env["DYNAMOKV_CA_FILE"] = identity.caFile;
+        process.env["DYNAMOKV_ENDPOINTS"] = server.endpoint;
+        expect((await cli(["get", "b", "k"])).err).to.include("in the clear");
+        expect((await cli([...command, server.endpoint, ...withCa])).err).to.include("in the clear");
+        expect(server.requests).to.have.length(0);
+        const { err } = await cli([...command, server.endpoint]);
+        expect(server.requests, err).to.not.have.length(0);
+      }
+    });
+
+    it("ignores it for the local cluster", async () => {
+      const program = addGlobalOptions(new Command()).parse(withCa, { from: "user" });
+      openClient(globalOptions(program)).close();
+      for (const admin of await openAdmins(globalOptions(program))) {
+        expect(admin.endpoint).to.match(/^http:/);
+        admin.close();
+      }
+    });
+  });
+
+  it("does not quote a password in a URL", async () => {
+    for (const url of ["https://shop:s3cret@db:8443", "https://:s3cret@db,", "https://shop:s3cret,1@db"])
+      for (const command of [
+        ["get", "b", "k", "--endpoint"],
+        ["bench", "--endpoint"],
+        ["status", "--admin"],
+      ])
+        expect((await cli([...command, url])).err)
+          .to.include("invalid endpoint")
+          .and.not.include("s3cret");
   });
 
   describe("get", () => {
