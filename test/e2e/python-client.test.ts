@@ -285,6 +285,28 @@ asyncio.run(main())`;
   for (const kind of ["threads", "asyncio"] as const)
     describe(`with ${kind}`, () => describeClientFailover(harness, () => new PythonRunner(kind)));
 
+  it("serves the child of a fork while the parent's queue is full", () => {
+    const program = `import os, threading
+from dynamokv import DynamoClient
+parent, in_flight = os.getpid(), threading.Semaphore(0)
+def headers():
+    if os.getpid() == parent:
+        in_flight.release()
+        threading.Event().wait()
+    return {}
+client = DynamoClient("${harness.nodes(1)[0]!.client}", headers=headers, timeout=60)
+for _ in range(64):
+    threading.Thread(target=client.get, args=["carts", "forked"], daemon=True).start()
+    in_flight.acquire()
+if os.fork():
+    os.wait()
+else:
+    print(client.get("carts", "forked").exists)`;
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
+    const { stdout, stderr } = spawnSync("python3", ["-B", "-c", program], { env, encoding: "utf8" });
+    expect(stdout, stderr).to.equal("False\n");
+  });
+
   describe("with users", () => {
     it("reads the endpoint and credentials from a service binding", async () => {
       const { out } = expectCode(await harness.command(1, ["user", "add", "shop", "--write", "carts"]), 0);
