@@ -45,8 +45,9 @@ function resetIfUnanswered(socket: Socket, tcp: Socket): Socket {
     tcp.destroy = () => destroy(error);
     return socket.bytesWritten > answeredBytes ? tcp.resetAndDestroy() : tcp.destroy();
   };
-  if (socket !== tcp) {
-    // Bun closes the descriptor together with the TLS socket, after which it is too late for a reset.
+  if (socket !== tcp && "bun" in process.versions) {
+    // Bun closes the descriptor together with the TLS socket, after which it is too late for a reset. Node.js
+    // needs the usual order, and can crash if the TCP socket is destroyed first.
     const destroyTls = socket.destroy.bind(socket);
     socket.destroy = (error) => {
       socket.destroy = destroyTls;
