@@ -89,7 +89,6 @@ function buildWrite(bucket: Uint8Array, n: number, valueBytes: number): Coordina
     contentType: "application/octet-stream",
     modifiedMs: Date.now(),
     requestHash: randomBytes(8).toString("hex"),
-    replacedMs: 0,
     hintFor: [],
   };
 }

@@ -40,7 +40,6 @@ function value(content: string): NewValue {
     contentType: "text/plain",
     modifiedMs: 0,
     requestHash: "",
-    replacedMs: 0,
   };
 }
 

@@ -53,7 +53,6 @@ class CartReplica {
       contentType: "application/json",
       modifiedMs: 0,
       requestHash: "",
-      replacedMs: 0,
     };
     this.record = put(this.record, { seen, dot, value: newValue });
     this.#localActor = dot.actor;

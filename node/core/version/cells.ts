@@ -27,6 +27,12 @@ export interface Head {
   readonly ended: Instant;
 }
 
+/** The cluster times of a head's `origin` and `ended`. They alone decide which puts and deletes end its history. */
+export interface HeadTimes {
+  readonly originMs: number;
+  readonly endedMs: number;
+}
+
 /** A cluster time, with 32 bits of the request's hash to order puts and deletes within one millisecond. */
 export interface Instant {
   readonly ms: number;
@@ -84,8 +90,11 @@ export interface SetMember extends Element {
  * The sum of one or more increments by the actor of `dot`. Only that actor adds to the cell, and the cell keeps its
  * dot. Otherwise: the total is 5, and B unsets it while A adds 1. B has not seen A's new dot, so the merge keeps 6
  * instead of 1.
+ *
+ * The cell has the times of the head under which it began, and is continued only under the same times (`increment` in
+ * document-update.ts).
  */
-export interface Counter extends CellBase {
+export interface Counter extends CellBase, HeadTimes {
   readonly kind: "counter";
   readonly total: bigint;
   /** The number of increments in `total`. */
@@ -103,8 +112,8 @@ export interface Counter extends CellBase {
   readonly removed?: Pick<Counter, "total" | "count" | "last">;
 }
 
-/** One execution of a client's request. */
-export interface LoggedRequest {
+/** One execution of a client's request, with the times of the head that it has written. */
+export interface LoggedRequest extends HeadTimes {
   readonly dot: Dot;
   /** See `hashRequest` in request-log.ts. */
   readonly requestHash: string;
@@ -113,9 +122,6 @@ export interface LoggedRequest {
   /** The timestamp of its registers and members. */
   readonly executedMs: number;
   readonly isRetry: boolean;
-  /** The times in its head. */
-  readonly originMs: number;
-  readonly endedMs: number;
   /** When the document that it left was to expire, or Infinity. */
   readonly expiresAtMs: number;
   readonly increments: readonly Increment[];

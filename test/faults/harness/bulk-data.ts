@@ -36,7 +36,6 @@ export function buildDatabase(path: string, keys: Iterable<string>, valueBytes: 
     value: new Uint8Array(valueBytes).fill(0x78),
     contentType: "text/plain",
     requestHash: "",
-    replacedMs: 0,
     modifiedMs: MODIFIED_MS,
   };
   let rows = 0;

@@ -105,7 +105,7 @@ export class TestStore {
       dots:
         this.#records()
           .get(name)
-          ?.siblings.map(({ tombstone, replacedMs }) => ({ tombstone, overwrites: replacedMs > 0 })) ?? [],
+          ?.siblings.map(({ tombstone, overwrites = false }) => ({ tombstone, overwrites })) ?? [],
     });
   }
 

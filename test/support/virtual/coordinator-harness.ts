@@ -6,6 +6,7 @@ import {
   type ForwardedMessage,
   type OperationResult,
 } from "../../../node/core/coordinator/forward-messages.ts";
+import { DotAllocator } from "../../../node/core/coordinator/quorum/dot-allocator.ts";
 import { HedgeBudget } from "../../../node/core/coordinator/quorum/hedge-budget.ts";
 import type { BucketKey, PutRequest, RequestOptions } from "../../../node/core/coordinator/types.ts";
 import type { Reservation } from "../../../node/core/memory-budget.ts";
@@ -155,6 +156,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
     this.rpc = createRpc({ transport, clock, timers, observer, random, maxCallsPerPeer: 100 });
     this.coordinator = new Coordinator({
       interpreter: simulatedInterpreter,
+      dots: new DotAllocator(random),
       self: this.self,
       random,
       settings: defaultSettings,
@@ -362,10 +364,10 @@ export function forwardedPut(text: string, options: Partial<RequestOptions> = {}
     requestHash: requestHashOf(text),
     options: { ...noOptions, timeoutMs: 1_000, ...options },
     seen: emptyVectorClock,
+    hasContext: true,
     seenUntilMs: 0,
     dot: { actor: parseActorId(`${PEER_ACTOR}#1`), n: 1 },
     modifiedMs: 1,
-    replacedMs: 0,
     tombstone: false,
     value: utf8.encode(text),
     contentType: "",
@@ -423,7 +425,7 @@ export function replicaRead(
     expiry,
   };
   const { record } = writeToEmptyDisk(
-    { ...write, requestHash: requestHashOf(text), replacedMs: 0, seen: new Uint8Array(0), hintFor: [] },
+    { ...write, requestHash: requestHashOf(text), seen: new Uint8Array(0), hintFor: [] },
     actor,
   );
   return {

@@ -39,7 +39,6 @@ export function writeOf(
     contentType: "text/plain",
     modifiedMs: 1_700_000_000_000,
     requestHash: requestHashOf(`request-${requests}`),
-    replacedMs: 0,
     hintFor: [],
     ...overrides,
   };

@@ -17,7 +17,6 @@ function rowOf(actor: string, hintFor: readonly string[]): StoredRow {
     contentType: "",
     modifiedMs: 0,
     requestHash: "",
-    replacedMs: 0,
   };
   const dot = { actor: parseActorId(`${actor.padStart(16, "0")}#1`), n: 1 };
   const record = encodeRecord(put(emptyRecord({ bucket, key }), { seen: emptyVectorClock, dot, value }));

@@ -125,7 +125,6 @@ describe("record codec", () => {
       contentType: fc.oneof(text, fc.constantFrom("", "application/json", "text/plain")),
       modifiedMs: timeMs,
       requestHash: fc.stringMatching(/^([0-9a-f]{16})?$/),
-      replacedMs: timeMs,
       lifetime: fc.oneof(fc.constant(NO_EXPIRY), expiring),
     });
     fc.assert(
@@ -237,14 +236,14 @@ describe("record codec", () => {
     const lifetime = { expiresAtMs: atMs, renewableUntilMs: 0, retainUntilMs: atMs };
     expect({
       newKey: bytesWith({}),
-      overwrite: bytesWith({ replacedMs: atMs }),
+      overwrite: bytesWith({ overwrites: true }),
       expiry: bytesWith({ lifetime }),
       maxAgeOfADay: bytesWith({ lifetime: { ...lifetime, renewableUntilMs: atMs + 86_400_000 } }),
       uncommonType: bytesWith({ contentType: "image/png" }),
       noRequestId: bytesWith({ requestHash: "" }),
     }).to.deep.equal({
       newKey: 44,
-      overwrite: 50,
+      overwrite: 44,
       expiry: 52,
       maxAgeOfADay: 55,
       uncommonType: 54,
@@ -297,7 +296,6 @@ const base: Sibling = {
   contentType: "",
   modifiedMs: 0,
   requestHash: "",
-  replacedMs: 0,
   lifetime: NO_EXPIRY,
   unknownFields: [],
 };

@@ -30,7 +30,6 @@ function write(record: KeyRecord, tombstone: boolean): KeyRecord {
     value: new Uint8Array(0),
     contentType: "",
     requestHash: "",
-    replacedMs: 0,
     modifiedMs: 1,
   };
   return put(record, { seen: record.vectorClock, dot, value });

@@ -20,7 +20,6 @@ describe("EncodedRecord", () => {
     contentType: "text/plain",
     modifiedMs: 5,
     requestHash: "",
-    replacedMs: 0,
   };
   const dot = { actor: parseActorId("0123456789abcdef#1"), n: 1 };
   const record = put(emptyRecord({ bucket: bytes("b"), key: bytes("k") }), {

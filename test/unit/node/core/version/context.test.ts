@@ -58,7 +58,6 @@ const VALUE = {
   contentType: "",
   modifiedMs: 0,
   requestHash: "",
-  replacedMs: 0,
 };
 
 /** The context of a read in which some value never expires. */

@@ -7,7 +7,7 @@ import {
   applyDocumentOperations,
   compactCounters,
   type DocumentOperation,
-  type UpdateExecution,
+  type OperationsExecution,
   writeDocument,
 } from "../../../../../node/core/version/document-update.ts";
 import { type DocumentView, readDocument } from "../../../../../node/core/version/document.ts";
@@ -51,10 +51,11 @@ export interface Options {
   readonly startsOver?: boolean;
 }
 
-export function executionOn(record: KeyRecord, { node = 1, nowMs = 1 }: Options): UpdateExecution {
+export function executionOn(record: KeyRecord, { node = 1, nowMs = 1 }: Options): OperationsExecution {
   const actor = parseActorId(`${String(node).padStart(16, "0")}#1`);
   const dot = { actor, n: maxCounter(record.vectorClock, actor) + 1 };
-  return { dot, nowMs, modifiedMs: Math.max(nowMs, newestTimestamp(record) + 1), settings: defaultSettings };
+  const modifiedMs = Math.max(nowMs, newestTimestamp(record) + 1);
+  return { dot, nowMs, modifiedMs, originMs: nowMs, endedMs: 0, settings: defaultSettings };
 }
 
 let lastId = 1_000;
@@ -74,10 +75,11 @@ export function update(record: KeyRecord, operations: DocumentOperation[], optio
     ? { cells: [], deadCounters: [], history: undefined, deletedMs: 0, ended: { ms: nowMs, tieBreak: node } }
     : readDocument(record, nowMs);
   const { cells, deadCounters } = compact ? compactCounters(found, nowMs, defaultSettings) : found;
-  const changed = applyDocumentOperations({ cells, deadCounters }, operations, execution, startsOver ? 2 : 1);
-  if (isError(changed)) throw new Error(changed.code);
   const { ended } = found;
-  const origin = laterInstant(ended, { ms: nowMs, tieBreak: 0 });
+  const origin = cells.length > 0 ? found.history!.origin : laterInstant(ended, { ms: nowMs, tieBreak: 0 });
+  const dated = { ...execution, originMs: origin.ms, endedMs: ended.ms };
+  const changed = applyDocumentOperations({ cells, deadCounters }, operations, dated, startsOver ? 2 : 1);
+  if (isError(changed)) throw new Error(changed.code);
   const creates = cells.length === 0 && changed.cells.length > 0;
   const history = creates
     ? { origin, expiresAtMs: nowMs + ttlMs, renewableUntilMs: Infinity }

@@ -148,7 +148,6 @@ class ExpiryRun {
       contentType: "",
       modifiedMs: clockMs,
       requestHash: "",
-      replacedMs: 0,
       expiry: expires ? { expiresAtMs, renewableUntilMs } : undefined,
     };
     const expiredBeforeMs = this.#expiredBefore(at);

@@ -36,7 +36,6 @@ function withWrite(
     contentType: "",
     modifiedMs: 0,
     requestHash: requestHashOf(`r${n}`),
-    replacedMs: n,
   };
   return put(record, { seen, dot: { actor: actor(n), n: 1 }, value });
 }

@@ -29,7 +29,6 @@ function withWrite(
     modifiedMs,
     originMs,
     requestHash: "",
-    replacedMs: 0,
     expiry,
   };
   const seen = { seen: emptyVectorClock, seenUntilMs: tombstone ? seenUntilMs : 0 };
@@ -77,7 +76,6 @@ describe("a last-write-wins bucket", () => {
       value: new Uint8Array(),
       contentType: "",
       requestHash: "",
-      replacedMs: 0,
       modifiedMs: 25,
     };
     const row = decodeRecord(
@@ -96,7 +94,6 @@ describe("a last-write-wins bucket", () => {
           value: new Uint8Array(),
           contentType: "",
           requestHash: "",
-          replacedMs: 0,
           modifiedMs: 20,
         };
         return decodeRecord(

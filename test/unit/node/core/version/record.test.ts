@@ -213,7 +213,6 @@ function withWrite(
     contentType: "",
     modifiedMs: atMs,
     requestHash: "",
-    replacedMs: 0,
     expiry,
   };
   return put(record, {

@@ -21,14 +21,12 @@ import { type Dot, parseActorId } from "../../../../../node/core/version/vector-
 import { scaled } from "../../../../support/property-defaults.ts";
 import { requestHashOf, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
-// See docs/contributing/decisions/0002. Each execution of a client's retry has its own dot.
+// Each execution of a client's retry has its own dot (docs/contributing/decisions/0002). test/explorer checks what clients see.
 
 const dotAt = (timeMs: number): Dot => ({
   actor: parseActorId(`${String(timeMs).padStart(16, "0")}#1`),
   n: 1,
 });
-const emptyIn = (bucket: string): KeyRecord =>
-  emptyRecord({ bucket: encodeUtf8(bucket), key: encodeUtf8("alice") });
 
 /**
  * Executes a request such as "a#2", the second attempt to put the value a, or "delete#1". It replaces what `read`
@@ -41,7 +39,6 @@ function write(record: KeyRecord, request: string, modifiedMs: number, read = re
     tombstone: name === "delete",
     requestHash: requestHashOf(name),
     modifiedMs,
-    replacedMs: policy.timestamps(read).newestMs,
     firstSentMs: attempt === "1" ? undefined : 1,
   });
   return put(record, { seen: read.vectorClock, dot: dotAt(modifiedMs), value, policy });
@@ -55,103 +52,14 @@ function visibleValues(record: KeyRecord): string[] {
 
 const timesOf = ({ siblings }: KeyRecord): number[] => siblings.map(({ modifiedMs }) => modifiedMs);
 
-for (const bucket of ["carts", "carts.lww"])
-  describe(`a put that two nodes have executed, in ${bucket}`, () => {
-    const empty = emptyIn(bucket);
-    const [first, retry] = [write(empty, "a#1", 10), write(empty, "a#2", 20)];
-    const both = merge(first, retry);
-
-    it("is returned once, although both dots are stored", () => {
-      expect([timesOf(both), visibleValues(both)]).to.deep.equal([[10, 20], ["a"]]);
-    });
-
-    it("stays replaced or deleted if its first attempt arrives later", () => {
-      expect(visibleValues(merge(write(retry, "b", 30), first))).to.deep.equal(["b"]);
-      expect(visibleValues(merge(write(retry, "delete", 30), first))).to.deep.equal([]);
-    });
-
-    it("stays replaced if its first attempt was executed last", () => {
-      expect(visibleValues(merge(write(retry, "b", 30), write(empty, "a#1", 40)))).to.deep.equal(["b"]);
-    });
-
-    it("is replaced under both dots by a client that has seen only the retry", () => {
-      expect(visibleValues(write(both, "b", 30, retry))).to.deep.equal(["b"]);
-    });
-
-    it("stays replaced if its retry arrives later, once the record has logged the first attempt", () => {
-      const merged = merge(write(first, "b", 15), retry);
-      const replaced = { requestHash: requestHashOf("a"), dot: dotAt(10), timeMs: 1 };
-      expect(visibleValues(addAttempts(merged, [replaced]))).to.deep.equal(["b"]);
-    });
-
-    it("loses its duplicate to a later write, but not to an earlier one", () => {
-      const replaced = write(retry, "b", 30);
-      const merged = merge(replaced, write(empty, "a#1", 40));
-      expect(timesOf(write(merged, "c", 35, replaced))).to.deep.equal([35, 40]);
-      expect(timesOf(write(merged, "c", 45, replaced))).to.deep.equal([45]);
-    });
-
-    it("is no duplicate if it has replaced a write that is later than its other attempt", () => {
-      const left = write(retry, "b", 30);
-      const right = write(write(empty, "x", 40), "a#3", 50);
-      expect(visibleValues(merge(left, right))).to.deep.equal(bucket === "carts" ? ["b", "a"] : ["a"]);
-    });
-
-    it("leaves the later value if two requests have replaced each other", () => {
-      const [left, right] = [write(retry, "b#2", 30), write(write(empty, "b#3", 40), "a#3", 50)];
-      expect(visibleValues(merge(left, right))).to.deep.equal(["a"]);
-    });
-  });
-
-describe("a delete that two nodes have executed, in a last-write-wins bucket", () => {
-  it("stays in force after a write that has seen neither attempt", () => {
-    const empty = emptyIn("carts.lww");
-    const both = merge(write(empty, "delete#1", 21), write(empty, "delete#2", 20));
-    expect(visibleValues(write(both, "a", 15, empty))).to.deep.equal([]);
-  });
-});
-
-describe("a node of a last-write-wins bucket that has returned with first attempts, and is not yet repaired", () => {
-  const empty = emptyIn("carts.lww");
-  const returned = write(write(write(empty, "a#1", 10), "delete#1", 11), "b#1", 12);
-  const others = write(write(write(empty, "b#2", 4), "delete#2", 5), "a#2", 9);
-
-  for (const [name, read] of Object.entries({ missed: others, included: merge(others, returned) }))
-    it(`does not hide a put behind their delete if the put's read has ${name} them`, () => {
-      const policy = policyOf(empty);
-      const { newestMs: replacedMs, originMs, deletedMs } = policy.timestamps(read);
-      const value = writeOf("alice", "saved", { modifiedMs: 30, replacedMs, originMs, deletedMs });
-      const saved = put(returned, { seen: read.vectorClock, dot: dotAt(30), value, policy });
-      expect(visibleValues(merge(saved, others))).to.deep.equal(["saved"]);
-    });
-});
-
-const empty = emptyIn("carts");
+const empty = emptyRecord({ bucket: encodeUtf8("carts"), key: encodeUtf8("alice") });
 const [a, b] = [write(empty, "x", 10), write(empty, "x", 20)];
-
-describe("a put whose two retries have different ranks", () => {
-  const plain = (record: KeyRecord, name: string, ms: number, firstSentMs?: number): KeyRecord => {
-    const rank = { era: 0, ms, tieBreak: 0, step: 0 };
-    const value = writeOf("alice", name, {
-      requestHash: requestHashOf(name),
-      modifiedMs: ms,
-      rank,
-      firstSentMs,
-    });
-    return put(record, { seen: empty.vectorClock, dot: dotAt(ms), value, policy: policyOf(record) });
-  };
-
-  it("outlasts a plain put of a lower rank that has missed both", () => {
-    const retries = merge(plain(empty, "a", 20, 1), plain(empty, "a", 30, 1));
-    expect(visibleValues(plain(retries, "b", 10))).to.deep.equal(["a"]);
-  });
-});
 
 describe("the log of attempts", () => {
   it("remembers a retry after it has been replaced, and a first attempt only until then", () => {
     const records = ["a#1", "a#2"].map((request) => write(empty, request, 10));
     const found = [...records, ...records.map((each) => write(each, "b", 20))].map(
-      (record) => findAttempts(record, requestHashOf("a"))[0],
+      (record) => findAttempts(record, requestHashOf("a"))[0]?.dot,
     );
     expect(found).to.deep.equal([dotAt(10), dotAt(10), undefined, dotAt(10)]);
   });

@@ -83,8 +83,6 @@ interface Write {
 interface Client {
   context: VectorClock;
   seenIds: ReadonlySet<number>;
-  /** See `Timestamps`. */
-  newestMs: number;
   lastPut: Request | undefined;
 }
 
@@ -92,7 +90,6 @@ interface Request {
   readonly id: number;
   readonly seen: VectorClock;
   readonly seenIds: ReadonlySet<number>;
-  readonly replacedMs: number;
 }
 
 const noIds: ReadonlySet<number> = new Set();
@@ -120,7 +117,6 @@ export class Schedule {
     this.#clients = Array.from({ length: clients }, () => ({
       context: emptyVectorClock,
       seenIds: noIds,
-      newestMs: 0,
       lastPut: undefined,
     }));
   }
@@ -156,13 +152,12 @@ export class Schedule {
     const record = records.reduce((left, right) => this.#merged(left, right), absent);
     client.context = record.vectorClock;
     client.seenIds = new Set(visibleIds(record));
-    client.newestMs = keepSiblings.timestamps(record).newestMs;
   }
 
   #put(client: Client, step: Extract<Step, { kind: "put" }>): void {
     const seen = step.blind ? emptyVectorClock : client.context;
     const seenIds = step.blind ? noIds : client.seenIds;
-    const request = { id: ++this.#lastId, seen, seenIds, replacedMs: step.blind ? 0 : client.newestMs };
+    const request = { id: ++this.#lastId, seen, seenIds };
     client.lastPut = request;
     const { after, dot } = this.#write(this.#replica(step.replica), request);
     for (const to of step.deliverTo) this.#receive(this.#replica(to), after);
@@ -172,7 +167,7 @@ export class Schedule {
   #retry(client: Client, step: Extract<Step, { kind: "retry" }>): void {
     if (client.lastPut === undefined) return;
     const replica = this.#replica(step.replica);
-    const [existingDot] = findAttempts(replica.record, hashOf(client.lastPut.id));
+    const existingDot = findAttempts(replica.record, hashOf(client.lastPut.id))[0]?.dot;
     const written =
       existingDot === undefined
         ? this.#write(replica, client.lastPut, step.hasAttemptNumber)
@@ -183,13 +178,13 @@ export class Schedule {
   #failCommit(client: Client, step: Extract<Step, { kind: "failCommit" }>): void {
     const replica = this.#replica(step.replica);
     const committed = replica.disk;
-    const { context: seen, seenIds, newestMs: replacedMs } = client;
-    const { after } = this.#write(replica, { id: ++this.#lastId, seen, seenIds, replacedMs });
+    const { context: seen, seenIds } = client;
+    const { after } = this.#write(replica, { id: ++this.#lastId, seen, seenIds });
     replica.restartOn(committed);
     for (const to of step.deliverTo) if (to !== step.replica) this.#receive(this.#replica(to), after);
   }
 
-  #write(replica: Replica, { id, seen, seenIds, replacedMs }: Request, isRetry = false) {
+  #write(replica: Replica, { id, seen, seenIds }: Request, isRetry = false) {
     const before = replica.record;
     const dot = replica.allocateDot(seen);
     this.#recordWrite(id, dot, seenIds);
@@ -200,7 +195,6 @@ export class Schedule {
       // Make some timestamps equal and others different.
       modifiedMs: this.writes.length % 3,
       requestHash: hashOf(id),
-      replacedMs,
       firstSentMs: isRetry ? id % 3 : undefined,
     };
     const after = put(before, { seen, dot, value });
@@ -229,7 +223,6 @@ export class Schedule {
   #acknowledge(client: Client, write: Request & { dot: Dot; after: KeyRecord }): void {
     client.context = this.#rules.contextOfPut(write);
     client.seenIds = new Set([...write.seenIds, write.id]);
-    client.newestMs = write.replacedMs + 1;
     this.putContexts.push({ seen: write.seen, dot: write.dot, context: client.context });
   }
 

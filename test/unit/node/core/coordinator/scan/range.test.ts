@@ -46,7 +46,6 @@ function itemRecord(sort: string, state: ItemState, key: Uint8Array = CART.key):
     contentType: "",
     modifiedMs: NOW_MS,
     requestHash: "",
-    replacedMs: 0,
     expiry: state === "expired" ? { expiresAtMs: NOW_MS, renewableUntilMs: NOW_MS } : undefined,
   };
   let record = put(emptyRecord(name), { seen: emptyVectorClock, dot: { actor: ACTOR, n: 1 }, value });

@@ -275,10 +275,8 @@ function recordWith(
   dot: Dot,
   { read = empty, ...fields }: Partial<NewValue> & { readonly read?: KeyRecord } = {},
 ): KeyRecord {
-  const replacedMs = keepSiblings.timestamps(read).newestMs;
   const value = writeOf("eve", content, {
     modifiedMs,
-    replacedMs,
     requestHash: requestHashOf(content),
     ...fields,
   });
@@ -293,7 +291,7 @@ function visibleValues(record: KeyRecord): string[] {
 const attempt = recordWith("old", 100, dotOf(1));
 const retry = recordWith("old", 200, dotOf(9), OLD);
 const later = recordWith("new", 300, dotOf(2), { read: attempt });
-const overwrite = writeOf("eve", "new", { seen: seenBytes(attempt.vectorClock), replacedMs: 100 });
+const overwrite = writeOf("eve", "new", { seen: seenBytes(attempt.vectorClock) });
 
 /** Starts a new process, stores each record in its own batch, and returns the resulting record. */
 async function storeAll(
@@ -420,15 +418,11 @@ describe("a retry that is delayed until its first attempt has been superseded", 
     expect(visibleValues(await storeAll(data, [attempt, later, late]))).to.deep.equal(["new"]);
   });
 
-  it("survives if it has itself replaced something later than the attempt", async () => {
-    const late = recordWith("old", 400, dotOf(9), { ...OLD, read: recordWith("other", 350, dotOf(3)) });
-    expect(visibleValues(await storeAll(data, [attempt, later, late]))).to.have.members(["old", "new"]);
-  });
-
-  it("survives next to a later write if it replaced the attempt itself", async () => {
-    const replacing = recordWith("old", 200, dotOf(9), { ...OLD, read: attempt });
-    const record = await storeAll(data, [attempt, recordWith("other", 300, dotOf(3)), replacing]);
-    expect(visibleValues(record)).to.have.members(["old", "other"]);
+  it("is hidden although it has dropped the tombstone that replaced the attempt", async () => {
+    await storeAll(data, [attempt, recordWith("", 300, dotOf(2), { tombstone: true, read: attempt })]);
+    const harness = new StoreHarness({ data });
+    await harness.until(harness.store.coordinate(writeOf("eve", "old", OLD)).durable);
+    expect(visibleValues(await storeAll(data, []))).to.deep.equal([]);
   });
 
   describe("when it reads first", () => {
@@ -443,7 +437,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
       );
       if (read.kind !== "found") throw new Error(`the read returned ${read.kind}`);
       expect([...read.digest]).to.deep.equal([...hash.md5(read.record!)]);
-      return findAttempts(decodeRecord(read.record!), (request ?? OLD).requestHash);
+      return findAttempts(decodeRecord(read.record!), (request ?? OLD).requestHash).map(({ dot }) => dot);
     }
 
     it("finds the attempt on an owner, although hundreds of writes have followed", async () => {
@@ -476,7 +470,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
 
   it("survives if the commit that superseded the attempt failed", async () => {
     const failing = new MemoryDatabase();
-    await storeAll(failing, [attempt, recordWith("other", 300, dotOf(3), { replacedMs: 250 })]);
+    await storeAll(failing, [attempt, recordWith("other", 300, dotOf(3))]);
     const harness = new StoreHarness({ data: failing });
     failing.failNext = { at: "commit", error: new DatabaseError("io_error", "disk I/O error") };
     const stored = await harness.until(
@@ -487,7 +481,7 @@ describe("a retry that is delayed until its first attempt has been superseded", 
   });
 
   describe("if the row was lost with the only replica of the superseding write", () => {
-    const other = recordWith("other", 400, dotOf(3), { replacedMs: 350 });
+    const other = recordWith("other", 400, dotOf(3));
 
     function loseRow(): void {
       const raw = new Sqlite(path());
@@ -531,6 +525,16 @@ describe("a retry that is delayed until its first attempt has been superseded", 
     it("does not match a retry for another key", () => {
       add(position, 1);
       expect([isLogged(), isLogged(keyNamed("bob").position)]).to.deep.equal([true, false]);
+    });
+
+    it("finds an old write for as long as its page is recent", () => {
+      const log = new SupersededLog(data.superseded, () => 1_000_000);
+      data.begin();
+      for (let i = 0; i < 167; i++) log.add(position, entry);
+      log.flush();
+      data.commit();
+      const find = (firstSentMs: number) => log.find(position, { ...OLD, firstSentMs }, later.vectorClock);
+      expect([find(1_000_000), find(2_000_000)]).to.deep.equal([entry, undefined]);
     });
 
     it("retains the last million attempts in 25 MB", function () {
