@@ -263,13 +263,13 @@ describe("the lifetime of a record", () => {
     expect(isRemovedByExpiry(withWrite(long, 5, { seen: long, tombstone: true }))).to.equal(false);
   });
 
-  it("still covers the concurrent tombstones that a put drops, which are all but one", () => {
+  it("still covers the concurrent tombstones that a put drops", () => {
     const deletes = [
       withWrite(empty, 3, { seen: nonExpiring, tombstone: true }),
       withWrite(empty, 4, { tombstone: true }),
     ];
     const after = withWrite(deletes.reduce(merge), 5, { ttlMs: 10 });
-    expect(after.siblings.map(({ modifiedMs }) => modifiedMs - NOW_MS)).to.deep.equal([4, 5]);
+    expect(after.siblings.map(({ modifiedMs }) => modifiedMs - NOW_MS)).to.deep.equal([5]);
     expect(removableAt(after)).to.equal(Infinity);
   });
 

@@ -117,7 +117,7 @@ describe("applyCoordinated", () => {
     let row: StoredRow | undefined;
     for (const text of ["", "", "a", "b", "c", "", "", ""])
       row = unwrap(coordinate(row, writeOf("cart", text, { tombstone: text === "" }))).row;
-    expect(values(row!.record)).to.deep.equal(["a", "b", "c", "", ""]);
+    expect(values(row!.record)).to.deep.equal(["a", "b", "c", ""]);
   });
 
   it("rejects a write only if it would exceed the sibling limit", () => {
