@@ -36,8 +36,8 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     needs: ["removal_races", "default_quorums"],
     edits: [
       requests(
-        "return this.#written(NO_ENTITY_TAG);",
-        "this.lastToken = 0; return this.#written(NO_ENTITY_TAG);",
+        "return this.#written({ etag: NO_ENTITY_TAG,",
+        "this.lastToken = 0; return this.#written({ etag: NO_ENTITY_TAG,",
       ),
     ],
   },
@@ -45,7 +45,12 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     name: "repeat_gets_latest_token",
     breaks: "a retry gets the fencing token of the lease's next holder",
     needs: ["removal_races", "default_quorums"],
-    edits: [requests("first.fencingToken", "first.fencingToken && this.lastToken")],
+    edits: [
+      requests(
+        "this.#written(first)",
+        "this.#written({ ...first, fencingToken: first.fencingToken && this.lastToken })",
+      ),
+    ],
   },
   {
     name: "eviction_keeps_floor",

@@ -23,7 +23,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "counter_continued_by_any_node",
     breaks: "a node adds to the counter cell of another actor",
-    edits: [{ file: OPERATIONS, search: "cell.dot.actor === dot.actor &&", replace: "" }],
+    edits: [{ file: OPERATIONS, search: " && cell.dot.actor === dot.actor;", replace: ";" }],
   },
   {
     name: "removed_counter_leaves_no_marker",

@@ -2,89 +2,67 @@ import type { Mutant } from "./mutant.ts";
 
 const RECORD = "node/core/version/record.ts";
 const PREPARE = "node/core/coordinator/prepare-write.ts";
-const LWW = "node/core/version/last-write-wins.ts";
-const RETRIED_WRITES = "test/unit/node/core/version/retried-writes.test.ts";
+const PUT = "node/core/coordinator/put.ts";
+const DOCUMENT_UPDATE = "node/core/version/document-update.ts";
+const EXPLORE_VALUES = "test/explorer/values.test.ts";
+const EXPLORE_DOCUMENTS = "test/explorer/documents.test.ts";
 
 /** Mutants of the rules by which a put or delete of values takes effect once. */
 export const RETRY_MUTANTS: readonly Mutant[] = [
   {
     name: "duplicate_not_hidden",
-    breaks: "one execution of a request stays visible after another has been replaced",
-    scenario: "retries.txt",
+    breaks: "one run of a put with a context stays visible after the other has been replaced",
+    script: EXPLORE_VALUES,
+    edits: [
+      { file: RECORD, search: "if (attempts === undefined) return siblings;", replace: "return siblings;" },
+    ],
+  },
+  {
+    name: "ranked_run_hidden",
+    breaks: "a plain put is hidden as a duplicate, although its rank still hides other writes",
+    script: EXPLORE_VALUES,
     edits: [
       {
         file: RECORD,
-        search: "if (attempts === undefined || siblings.length < 2)",
-        replace: "if (attempts === undefined || siblings.length > 0)",
+        search: "    rank === undefined &&\n    attempts.some(",
+        replace: "    attempts.some(",
       },
     ],
   },
   {
-    name: "duplicate_hidden_by_earlier_write",
-    breaks: "an execution is hidden although it has replaced something later than the other siblings have",
-    scenario: "retries.txt",
-    edits: [{ file: RECORD, search: "replacedMsOf(each) === latestMs || ", replace: "" }],
-  },
-  {
-    name: "first_attempt_outlives_retry",
-    breaks: "a first attempt that has replaced another hides the writes that have followed both retries",
-    scenario: "reordered-retries.txt",
-    edits: [{ file: RECORD, search: "return isRetry ? replacedMs :", replace: "return true ? replacedMs :" }],
-  },
-  {
-    name: "retry_taken_for_first_attempt",
+    name: "later_write_not_stored_first",
     breaks:
-      "a retry is hidden like a first attempt, so the write that it has replaced loses to an earlier one",
-    script: RETRIED_WRITES,
+      "a node that is cut off dates a first attempt after a write that only it has, and so undoes later writes",
+    scenario: "reordered-retries.txt",
     edits: [
-      { file: RECORD, search: "return isRetry ? replacedMs :", replace: "return false ? replacedMs :" },
+      { file: PREPARE, search: "found !== undefined && isAfterStamp(order, request)", replace: "false" },
     ],
   },
   {
-    name: "retry_logged_in_the_future",
-    breaks: "a stamp that is ahead lets a delayed first attempt hide the write that has replaced its retry",
-    scenario: "reordered-retries.txt",
-    edits: [{ file: PREPARE, search: "Math.min(firstSentMs, nowMs)", replace: "firstSentMs" }],
+    name: "retry_returns_current_origin",
+    breaks: "the context that a retry returns undoes a delete that has followed its write",
+    script: EXPLORE_VALUES,
+    edits: [
+      { file: PUT, search: "modifiedMs: attempts[0]!.timeMs,", replace: "modifiedMs: current.originMs," },
+    ],
   },
   {
-    name: "replaced_retry_logged_again",
-    breaks: "a hint raises the time of a logged retry, so that its first attempt counts again",
-    scenario: "reordered-retries.txt",
+    name: "conditional_retry_returns_no_origin",
+    breaks: "a put after the retry of a conditional put undoes a delete that has followed its write",
+    script: EXPLORE_VALUES,
     edits: [
       {
-        file: "node/core/version/superseded.ts",
-        search: "joinAttempts(record.attempts, added)",
-        replace: "joinAttempts(record.attempts, attempts)",
-      },
-      {
-        file: "node/core/version/superseded.ts",
-        search: "added.length === 0",
-        replace: "attempts.length === 0",
+        file: "node/core/coordinator/conditional/conditional-request.ts",
+        search: "context: originMs === 0 ? EMPTY :",
+        replace: "context: true ? EMPTY :",
       },
     ],
   },
   {
-    name: "seen_duplicate_passes_on_delete",
-    breaks:
-      "a node that has returned hides a put behind the delete of a first attempt that the put's read has ignored",
-    script: RETRIED_WRITES,
-    edits: [{ file: LWW, search: "originOf(each) > originOf(write)", replace: "false" }],
-  },
-  {
-    name: "unseen_duplicate_passes_on_delete",
-    breaks: "a node that has returned hides a put behind the delete of a first attempt that stays beside it",
-    script: RETRIED_WRITES,
-    edits: [
-      { file: LWW, search: "concurrent.includes(each) ? 0 : each.deletedMs", replace: "each.deletedMs" },
-    ],
-  },
-  {
-    name: "outranked_by_own_retry",
-    breaks: "a plain write drops one execution of a put, and thereby hides the other, which outranks both",
-    script: RETRIED_WRITES,
-    edits: [
-      { file: RECORD, search: "other === each || isSameRequest(other, each)", replace: "other === each" },
-    ],
+    name: "counter_continued_across_creation",
+    breaks: "an increment that creates a document goes into a cell that an earlier delete has dropped",
+    script: EXPLORE_DOCUMENTS,
+    edits: [{ file: DOCUMENT_UPDATE, search: "cell.originMs === originMs &&", replace: "" }],
   },
   {
     name: "first_attempt_undoes_renewal",
@@ -194,9 +172,7 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     name: "counter_continued_across_attempts",
     breaks: "an increment that follows one attempt of a delete goes into a cell that another attempt drops",
     scenario: "retries.txt",
-    edits: [
-      { file: "node/core/coordinator/update.ts", search: "endedMs < found.ended.ms", replace: "false" },
-    ],
+    edits: [{ file: DOCUMENT_UPDATE, search: "cell.endedMs === endedMs &&", replace: "" }],
   },
   {
     name: "merge_keeps_one_log",
