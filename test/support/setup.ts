@@ -12,7 +12,7 @@ checkRecords((problem) => {
 });
 
 /** The tests in these directories start no program from dist, so they need not wait for the compiler. */
-const SOURCE_ONLY = /^(?:unit\/(?:client|node|operator)|paper|scenarios|simulator)\b/;
+const SOURCE_ONLY = /^(?:unit\/(?:client|node|operator)|paper|scenarios|explorer|simulator)\b/;
 
 const TESTS = path.join(import.meta.dirname, "..");
 const selected = process.argv

@@ -1,0 +1,3 @@
+import { describeWorkloads } from "./describe-workloads.ts";
+
+describeWorkloads(["counter", "fields", "document", "members"]);

@@ -1,0 +1,86 @@
+import { writeFileSync } from "node:fs";
+import { isDeepStrictEqual, parseArgs } from "node:util";
+import { compareWithModel, COUNTS_FILE, explore, nameOfCounts, readCounts } from "./explore.ts";
+import { type Fault, FAULTS } from "./history.ts";
+import { VERDICTS } from "./oracle.ts";
+import { BASIC_WORKLOADS, hasModel, WORKLOADS } from "./workloads.ts";
+
+const USAGE = `Usage: npm run explore -- [OPTIONS]
+
+Tries every short history of one key in which one or two writes are retried, and prints the shortest that breaks the
+promise as a scenario. See docs/contributing/testing.md.
+
+  --steps N          the length of the histories (default: 4). Each further step takes about 15 times as long.
+  --workloads A,B    "all", or any of ${Object.keys(WORKLOADS).join(", ")}
+                     (default: ${Object.keys(BASIC_WORKLOADS).join(", ")})
+  --faults A,B       any of ${FAULTS.join(", ")} (default: all)
+  --examples         also print the shortest history of each verdict
+  --write            record the counts for documents in test/explorer/document-verdicts.json, instead of comparing them
+  --output json      print one JSON object for each workload and fault
+`;
+
+const { values: options } = parseArgs({
+  options: {
+    steps: { type: "string", default: "4" },
+    workloads: { type: "string", default: Object.keys(BASIC_WORKLOADS).join() },
+    faults: { type: "string", default: FAULTS.join() },
+    examples: { type: "boolean" },
+    write: { type: "boolean" },
+    output: { type: "string" },
+    help: { type: "boolean" },
+  },
+});
+const steps = Number(options.steps);
+const workloads = options.workloads === "all" ? Object.keys(WORKLOADS) : options.workloads.split(",");
+const faults = options.faults.split(",") as Fault[];
+const isValid =
+  Number.isInteger(steps) &&
+  workloads.every((each) => each in WORKLOADS) &&
+  faults.every((each) => FAULTS.includes(each));
+if (options.help === true || !isValid) {
+  process.stdout.write(USAGE);
+  process.exit(isValid ? 0 : 2);
+}
+
+for (const workload of workloads) {
+  for (const fault of faults) {
+    const { counts, examples, failure } = await explore(workload, fault, steps);
+    const name = nameOfCounts(workload, fault, steps);
+    let change: string | undefined;
+    if (WORKLOADS[workload]!.bucket === "values.doc") {
+      const recorded = readCounts();
+      const sorted = Object.entries({ ...recorded, [name]: counts }).sort(([a], [b]) =>
+        a.localeCompare(b, "en"),
+      );
+      if (options.write === true)
+        writeFileSync(COUNTS_FILE, `${JSON.stringify(Object.fromEntries(sorted), undefined, 2)}\n`);
+      else if (name in recorded && !isDeepStrictEqual(counts, recorded[name]))
+        change = `The recorded counts are ${JSON.stringify(recorded[name])}. If the change is intended, use --write.`;
+    }
+    const summary = VERDICTS.flatMap((verdict) => (verdict in counts ? `${counts[verdict]} ${verdict}` : []));
+    report(
+      name,
+      summary.join(", "),
+      { counts },
+      failure ?? change,
+      options.examples ? Object.values(examples) : [],
+    );
+  }
+  if (hasModel(WORKLOADS[workload]!)) {
+    const { count, failure } = await compareWithModel(workload, steps);
+    report(`${workload}, model, ${steps} steps`, `${count} compared`, { count }, failure);
+  }
+}
+
+function report(
+  name: string,
+  summary: string,
+  fields: object,
+  failure?: string,
+  examples: string[] = [],
+): void {
+  if (failure !== undefined) process.exitCode = 1;
+  if (options.output === "json") return console.log(JSON.stringify({ name, ...fields, failure, examples }));
+  console.log(`${failure === undefined ? "ok    " : "FAILED"} ${name.padEnd(38)} ${summary}`);
+  for (const text of [...examples, ...(failure === undefined ? [] : [failure])]) console.log(`\n${text}\n`);
+}
