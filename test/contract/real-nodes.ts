@@ -297,6 +297,32 @@ describe("the clients on real nodes, with a binding and TLS", () => {
     }
   });
 
+  for (const [kind, ifAbsent, newLogin] of [
+    ["plain", false, "bob"],
+    ["conditional", true, undefined],
+  ] as const)
+    it(`does not undo a logout with the context of a retried ${kind} put`, () =>
+      inEachLanguage(async (app) => {
+        const [run, session] = [app.connect(), { bucket: "sessions.lww", key: `${app.language}-${kind}` }];
+        const lost = Promise.withResolvers<Socket>();
+        app.handle = (request, response) => {
+          if (request.method !== "PUT") return app.passOn(request, response);
+          app.handle = app.passOn;
+          app.passOn(request, new http.ServerResponse(request));
+          lost.resolve(request.socket);
+        };
+        const put = ok(run({ call: "put", ...session, value: "ada", ifAbsent }));
+        const [{ bucket, key }, socket] = [session, await lost.promise];
+        await eventually(async () => expect((await client.get(bucket, key)).exists).to.equal(true));
+        await client.delete(bucket, key);
+        if (newLogin !== undefined) await client.put(bucket, key, newLogin);
+        socket.destroy();
+
+        await ok(run({ call: "put", ...session, value: "saved", context: (await put).context }));
+        const entry = await client.get(bucket, key);
+        expect(entry.exists ? entry.text() : undefined).to.equal(newLogin);
+      }));
+
   it("does not show the password when the client or its configuration is logged", () =>
     inEachLanguage(async (app) => {
       const run = app.connect();
