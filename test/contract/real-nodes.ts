@@ -304,15 +304,16 @@ describe("the clients on real nodes, with a binding and TLS", () => {
     it(`does not undo a logout with the context of a retried ${kind} put`, () =>
       inEachLanguage(async (app) => {
         const [run, session] = [app.connect(), { bucket: "sessions.lww", key: `${app.language}-${kind}` }];
-        const lost = Promise.withResolvers<Socket>();
-        app.handle = (request, response) => {
-          if (request.method !== "PUT") return app.passOn(request, response);
-          app.handle = app.passOn;
-          app.passOn(request, new http.ServerResponse(request));
-          lost.resolve(request.socket);
-        };
+        const lost = new Promise<Socket>((resolve) => {
+          app.handle = (request, response) => {
+            if (request.method !== "PUT") return app.passOn(request, response);
+            app.handle = app.passOn;
+            app.passOn(request, new http.ServerResponse(request));
+            resolve(request.socket);
+          };
+        });
         const put = ok(run({ call: "put", ...session, value: "ada", ifAbsent }));
-        const [{ bucket, key }, socket] = [session, await lost.promise];
+        const [{ bucket, key }, socket] = [session, await lost];
         await eventually(async () => expect((await client.get(bucket, key)).exists).to.equal(true));
         await client.delete(bucket, key);
         if (newLogin !== undefined) await client.put(bucket, key, newLogin);

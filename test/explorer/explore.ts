@@ -58,11 +58,8 @@ function isAllowed(verdict: Verdict, workload: Workload, { history }: Candidate)
   if (verdict === "once" || verdict === "sound" || verdict === "extraSibling") return true;
   if (faultOf(history) === "none" || isLoneCrash(history)) return false;
   // A document's attempts are merged field by field, so no history without retries may explain the result.
-  return (
-    verdict === "twice" ||
-    verdict === "replacedByBoth" ||
-    (verdict === "neither" && workload.bucket === "values.doc")
-  );
+  if (verdict === "neither") return workload.bucket === "values.doc";
+  return ["twice", "staleInFault", "renewalKept", "ttlRestarted"].includes(verdict);
 }
 
 /** Whether a node has crashed with one first attempt while no other write was in flight, and all clocks are right. */

@@ -45,9 +45,16 @@ export interface Run {
  *
  * - "once" is the only run of the request, and "aside" is the same on a third side, from which it is replicated at once;
  * - "copy" replicates the record that this run has left, and "skip" does nothing;
- * - "again" is another request with the same content and stamp, and "anew" one with the current time.
+ * - "before" and "after" are another request with the same content, whose stamp is 1 ms earlier or later. "anew" is one
+ *   with the current time.
  */
-export type Role = "once" | "aside" | "copy" | "skip" | "again" | "anew";
+export type Role = "once" | "aside" | "copy" | "skip" | (typeof OTHER_REQUESTS)[number];
+
+export const OTHER_REQUESTS = ["before", "after", "anew"] as const;
+
+export function isOtherRequest(role: Role | undefined): boolean {
+  return OTHER_REQUESTS.some((each) => each === role);
+}
 
 export type History = readonly Step[];
 

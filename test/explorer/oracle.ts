@@ -5,7 +5,10 @@ import {
   faultOf,
   type History,
   isAcknowledged,
+  isOtherRequest,
+  OTHER_REQUESTS,
   type Request,
+  requestsOf,
   retriedIn,
   type Role,
   type Run,
@@ -16,7 +19,7 @@ import {
   WEST,
 } from "./history.ts";
 import { contextOf, type Observation, type Player, type Values } from "./play.ts";
-import { operationOf, valueOf } from "./workloads.ts";
+import { operationOf, TTL_MS, valueOf } from "./workloads.ts";
 
 /**
  * Judges a history with retries by what its clients have seen. It knows nothing of how retries are recognized. It plays
@@ -31,8 +34,10 @@ import { operationOf, valueOf } from "./workloads.ts";
  *   write with a context in a bucket of values.
  * - "extraSibling": it would be one of those, but a retried conditional put beside a sibling has returned no context, so the
  *   client's next put leaves one sibling more.
- * - "replacedByBoth": on a key with both plain writes and contexts, a write counts once, but has replaced what both of
- *   its runs have found.
+ * - "staleInFault": a write with a context counts once when the fault is over. Until then, each side has shown its own run.
+ * - "renewalKept": it would be "twice", but the renewal of one run has also extended the other.
+ * - "ttlRestarted": it would be "once", but a first attempt that has arrived after its retry has restarted the TTL. This is a
+ *   known issue (test/scenarios/known-issues.txt).
  * - "neither": nothing explains it.
  * - "countedTwice": a counter has the amount of one request twice.
  * - "undone": a node that has returned with earlier attempts has undone a write of a value that began after their retries.
@@ -47,7 +52,9 @@ export const VERDICTS = [
   "once",
   "twice",
   "extraSibling",
-  "replacedByBoth",
+  "staleInFault",
+  "renewalKept",
+  "ttlRestarted",
   "neither",
   "countedTwice",
   "undone",
@@ -65,14 +72,21 @@ export async function judge(player: Player, { history, probe }: Candidate): Prom
   const matches = (reference: Observation): boolean => summarize(reference) === results;
   if (await isExplained(player, history, "once", matches)) return "once";
   if (await isExplained(player, history, "twice", matches)) return "twice";
-  if (player.bucket !== "values") return "neither";
+  if (player.bucket === "values.doc") return "neither";
+  if (await hasKeptRenewal(player, history, seen)) return "renewalKept";
+  if (player.bucket === "values.lww") return "neither";
+  if (await hasRestartedTtl(player, history, seen)) return "ttlRestarted";
   if (await hasExtraSibling(player, history, seen)) return "extraSibling";
-  return (await isReplacedByBoth(player, history, seen)) ? "replacedByBoth" : "neither";
+  return (await isStaleInFault(player, history, seen)) ? "staleInFault" : "neither";
 }
 
-function summarize({ reads, responses }: Pick<Observation, "reads" | "responses">): string {
+function summarize(observation: Observation): string {
+  return `${summarizeFault(observation)} ${observation.reads.join("|")}`;
+}
+
+function summarizeFault({ readsInFault, responses }: Observation): string {
   const errors = [...responses.values()].map((result) => (result.kind === "failed" ? result.code : ""));
-  return `${reads.join("|")} ${errors.join()}`;
+  return `${readsInFault.join("|")} ${errors.join()}`;
 }
 
 /** Whether any history without retries passes the test. A fault may also have had no effect, so each is tried without it too. */
@@ -91,8 +105,7 @@ async function isExplained(
       references = references.flatMap((each) => withoutRetry(each, request, { hasSides, isTwice }));
     }
     for (const reference of references) {
-      if (runs === "twice" && !runsOf(reference).some(({ role }) => role === "again" || role === "anew"))
-        continue;
+      if (runs === "twice" && !runsOf(reference).some(({ role }) => isOtherRequest(role))) continue;
       if (test(await player.play(reference, { ignoresFault }))) return true;
     }
   }
@@ -115,11 +128,7 @@ function withoutRetry(
     history.map((step) =>
       runs.includes(step as Run) ? { ...step, role: roles[runs.indexOf(step as Run)]! } : step,
     );
-  const later: Role[] = [
-    "skip",
-    ...(hasSides ? ["copy" as const] : []),
-    ...(isTwice ? (["again", "anew"] as const) : []),
-  ];
+  const later: Role[] = ["skip", ...(hasSides ? ["copy" as const] : []), ...(isTwice ? OTHER_REQUESTS : [])];
   const acknowledged = runs.findIndex(isAcknowledged);
   const ways: Role[][] = hasSides ? [runs.map((_, i) => (i === 0 ? "aside" : "copy"))] : [];
   for (let first = 0; first <= acknowledged; first++) {
@@ -174,39 +183,66 @@ async function hasExtraSibling(player: Player, history: History, seen: Observati
     source?.of.op === "swap" &&
     source.afterAttempt === undefined &&
     contextOf(seen.responses.get(source.of)!).length === 0;
-  const changed = new Map<Request, Request>();
-  for (const request of seen.responses.keys()) {
-    const { name, attempts, source } = request;
-    if (lacksContext(request)) changed.set(request, { name, attempts, op: "insert" });
-    else if (source && changed.has(source.of))
-      changed.set(request, { ...request, source: { ...source, of: changed.get(source.of)! } });
-  }
-  if (changed.size === 0) return false;
-  const inserts = history.map((step): Step =>
-    "request" in step ? { ...step, request: changed.get(step.request) ?? step.request } : step,
+  const inserts = withRequests(history, (request) =>
+    lacksContext(request) ? { name: request.name, attempts: request.attempts, op: "insert" } : undefined,
   );
-  return isExplained(player, inserts, "once", (reference) => summarize(reference) === summarize(seen));
+  return (
+    inserts !== undefined &&
+    isExplained(player, inserts, "once", (each) => summarize(each) === summarize(seen))
+  );
 }
 
-/**
- * Whether, across a network partition, the values of the retried writes are as if each had run once, and all other values
- * are as if they had run twice.
- */
-async function isReplacedByBoth(player: Player, history: History, seen: Observation): Promise<boolean> {
-  const sends = new Set(runsOf(history).map(({ request }) => operationOf(request).sends));
-  if (faultOf(history) !== "partition" || !sends.has(undefined) || !sends.has("context")) return false;
-  const retried = retriedIn(history).map(({ name }) => valueOf(player.bucket, name));
-  const matchesIn = (isRetried: boolean) => {
-    const select = ({ reads, responses }: Observation): string =>
-      summarize({
-        responses,
-        reads: reads.map((each) => each.filter((value) => retried.includes(value) === isRetried)),
-      });
-    return (reference: Observation): boolean => select(reference) === select(seen);
-  };
+/** Whether the history is explained if no run of a retried put expires, provided that a renewal has found its value. */
+async function hasKeptRenewal(player: Player, history: History, seen: Observation): Promise<boolean> {
+  const renewed = seen.steps.flatMap(({ result, values }) => (result?.kind === "renewed" ? values : []));
+  const permanent = withRequests(history, (request) => {
+    if (request.attempts === 1 || !renewed.includes(valueOf(player.bucket, request.name))) return undefined;
+    return { ...request, op: operationOf(request).sends === undefined ? "put" : "save" };
+  });
   return (
-    (await isExplained(player, history, "once", matchesIn(true))) &&
-    (await isExplained(player, history, "twice", matchesIn(false), ({ op }) => op !== "swap"))
+    permanent !== undefined &&
+    isExplained(player, permanent, "twice", (each) => summarize(each) === summarize(seen))
+  );
+}
+
+/** Whether the history is explained if a put with a TTL, whose first attempt is later than its retry's expiry, runs again then. */
+function hasRestartedTtl(player: Player, history: History, seen: Observation): Promise<boolean> {
+  const isLate = (request: Request): boolean => {
+    const [first, second] = runsOf(history, request) as [Run, Run];
+    return operationOf(request).expires === true && second.attempt === 1 && second.atMs > first.atMs + TTL_MS;
+  };
+  const matches = (each: Observation): boolean =>
+    summarize({ ...each, reads: each.reads.map((values) => [...new Set(values)]) }) === summarize(seen);
+  return isExplained(player, history, "twice", matches, isLate);
+}
+
+/** Returns the history with the requests that `change` returns, or undefined if it returns none. */
+function withRequests(
+  history: History,
+  change: (request: Request) => Request | undefined,
+): History | undefined {
+  const changed = new Map<Request, Request>();
+  for (const request of requestsOf(history)) {
+    const result = change(request) ?? request;
+    const { source } = result;
+    if (source && changed.has(source.of))
+      changed.set(request, { ...result, source: { ...source, of: changed.get(source.of)! } });
+    else if (result !== request) changed.set(request, result);
+  }
+  if (changed.size === 0) return undefined;
+  return history.map((step): Step =>
+    "request" in step ? { ...step, request: changed.get(step.request) ?? step.request } : step,
+  );
+}
+
+/** Whether the reads after the fault are explained, and the responses during it are those of two separate requests. */
+async function isStaleInFault(player: Player, history: History, seen: Observation): Promise<boolean> {
+  const matchesAfter = ({ reads }: Observation): boolean => reads.join("|") === seen.reads.join("|");
+  const matchesDuring = (each: Observation): boolean => summarizeFault(each) === summarizeFault(seen);
+  return (
+    ((await isExplained(player, history, "once", matchesAfter)) ||
+      (await isExplained(player, history, "twice", matchesAfter))) &&
+    (await isExplained(player, history, "twice", matchesDuring, ({ op }) => op !== "swap"))
   );
 }
 
@@ -223,26 +259,32 @@ async function isSound(player: Player, history: History, probe: Run): Promise<bo
   if (request.op === "renew") return after.join() === before.join();
 
   const source = request.source && findSource(history, request.source);
-  const known = runsOf(history)
-    .filter((run) => source !== undefined && canSee(history, source, run))
-    .map((run) => valueOf(player.bucket, run.request.name));
+  const visible = runsOf(history).filter((run) => source !== undefined && canSee(history, source, run));
+  const known = visible.map((run) => valueOf(player.bucket, run.request.name));
   const saved = valueOf(player.bucket, request.name);
   if (player.bucket === "values")
     return [...before.filter((value) => !known.includes(value)), saved].every((value) =>
       after.includes(value),
     );
-  const deletes = history.filter((step) => "request" in step && step.request.op === "delete");
+  const deletes = runsOf(history).filter((run) => run.request.op === "delete");
   if (after.join() !== saved) return deletes.length > 0 && after.join() === before.join();
-  const isLater = (request: Request): boolean =>
-    history.find((step) => "request" in step && step.request === request)!.atMs > source!.atMs;
-  return known.includes(before.join()) || !runsOf(deletes).some((run) => isLater(run.request));
+  const sentMs = (run: Run): number =>
+    history.find((step) => "request" in step && step.request === run.request)!.atMs;
+  const stampOf = (run: Run): number => sentMs(run) + (run.request.clockMs ?? 0);
+  // A delete is later than the context only if the clocks agree with that, also those of the writes that the context covers.
+  const contextMs = Math.max(source!.atMs, ...visible.map(stampOf));
+  const isLater = (run: Run): boolean => sentMs(run) > source!.atMs && stampOf(run) > contextMs;
+  return known.includes(before.join()) || !deletes.some(isLater);
 }
 
-/** The run after which a context was read. That of a retry which has found an earlier run covers nothing after that run. */
+/** The run after which a context was read. That of a retry which has found other runs covers nothing after the last of them. */
 function findSource(history: History, { of, afterAttempt }: NonNullable<Request["source"]>): Run {
   const runs = runsOf(history, of);
-  const run = runs.find(({ attempt }) => attempt === (afterAttempt ?? of.attempts))!;
-  return afterAttempt === undefined ? runs.find((earlier) => canSee(history, run, earlier))! : run;
+  const reader = runs.find(({ attempt }) => attempt === (afterAttempt ?? of.attempts))!;
+  const hasRun = (run: Run): boolean => !runs.some((other) => other !== run && canSee(history, run, other));
+  return afterAttempt === undefined
+    ? runs.findLast((run) => hasRun(run) && canSee(history, reader, run))!
+    : reader;
 }
 
 function canSee(history: History, reader: Run, run: Run): boolean {

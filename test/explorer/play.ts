@@ -8,6 +8,7 @@ import {
   type Fault,
   type History,
   isAcknowledged,
+  isOtherRequest,
   readsFirst,
   type Request,
   type Run,
@@ -25,11 +26,10 @@ import { type Bucket, MAX_AGE_MS, operationOf, RENEWED_TTL_MS, TTL_MS, valueOf }
 export type Values = readonly string[];
 
 export interface Observation {
-  /**
-   * What gets return: those that give a request its context or ETag, one after each step that is not during the fault,
-   * and a last one after the TTL.
-   */
+  /** What gets return outside the fault: for a request's context or ETag, after each step, and at last after the TTL. */
   readonly reads: readonly Values[];
+  /** What gets return during the fault, for a request's context or ETag. */
+  readonly readsInFault: readonly Values[];
   /** The response to the last attempt of each request. */
   readonly responses: ReadonlyMap<Request, Result>;
   /** For each step, what its side shows afterwards, and the response if it is an attempt. */
@@ -69,9 +69,11 @@ export class Player {
     const key = this.#key;
     const sides = [key.begin()];
     const calls = new Map<Request, Call>();
-    const [reads, steps]: [Values[], Observation["steps"][number][]] = [[], []];
+    const [reads, readsInFault]: [Values[], Values[]] = [[], []];
+    const steps: Observation["steps"][number][] = [];
     let fault: Fault = "none";
-    let isFaultOver = !history.some(({ kind }) => kind === "split");
+    const splitMs = history.find(({ kind }) => kind === "split")?.atMs ?? Infinity;
+    let isFaultOver = splitMs === Infinity;
 
     const begin = async (step: Extract<Step, { request: Request }>, replica: Replica): Promise<Call> => {
       const { request, atMs } = step;
@@ -81,7 +83,7 @@ export class Player {
       if (source === undefined && readsFirst(request)) {
         const at = earlier?.after[afterAttempt!] ?? { replica, atMs };
         source = await this.#get(at.replica, at.atMs);
-        reads.push(this.#values(at.replica, at.atMs));
+        (isFaultOver || splitMs > atMs ? reads : readsInFault).push(this.#values(at.replica, at.atMs));
       }
       const call = { stampMs: atMs + (request.clockMs ?? 0), source, after: [] };
       calls.set(request, call);
@@ -122,7 +124,7 @@ export class Player {
     const responses = new Map<Request, Result>();
     for (const [request, { response }] of calls)
       if (response !== undefined) responses.set(request, response.result!);
-    return { reads, responses, steps };
+    return { reads, readsInFault, responses, steps };
   }
 
   /** Only a wait outlasts a TTL, so the steps between waits can share a result. */
@@ -146,9 +148,10 @@ export class Player {
     { side, isCutOff, bodies }: { side: number; isCutOff: boolean } & Pick<PlayOptions, "bodies">,
   ): Outcome | Promise<Outcome> {
     const { name, op, clockMs = 0 } = request;
-    const requestId = role === "again" || role === "anew" ? `${name}${number}` : name;
+    const requestId = isOtherRequest(role) ? `${name}${number}` : name;
     const attempt = role === undefined ? number : 1;
-    const firstSentMs = role === "anew" ? nowMs + clockMs : stampMs;
+    const firstSentMs =
+      role === "anew" ? nowMs + clockMs : stampMs + Number(role === "after") - Number(role === "before");
     const body = bodies?.get(request);
     const action = `${requestId} ${op} ${attempt} ${side} ${nowMs % 1e5} ${firstSentMs % 1e5} ${source?.id} ${isCutOff} ${body}`;
     return this.#key.run(replica, action, { side, nowMs, isCutOff }, (coordinator: Coordinator) => {

@@ -71,6 +71,18 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     edits: [{ file: RECORD, search: "(outlives(each, longest) ? each : longest)", replace: "longest" }],
   },
   {
+    name: "deleted_run_extends_other",
+    breaks: "a session lives on by the renewal of a run that a logout has deleted",
+    scenario: "retries.txt",
+    edits: [
+      {
+        file: "node/core/version/last-write-wins.ts",
+        search: "longestLived(newest, values)",
+        replace: "longestLived(newest, versions)",
+      },
+    ],
+  },
+  {
     name: "retry_does_not_read",
     breaks: "a retry with a context is executed without looking for its first attempt",
     scenario: "retries.txt",
