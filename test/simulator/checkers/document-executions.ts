@@ -111,22 +111,30 @@ function checkShown(write: Write): Finding["kind"] | undefined {
 
   // What read as gone stays gone. A `take` that finds nothing leaves nothing.
   const wrote = runs.filter((run) => effect.kind !== "take" || run.shown.has(effect.token));
-  const gone = wrote.filter((run) => past.certain.some((each) => hasDropped(each, run, effect)));
+  const gone = wrote.filter((run) => past.certain.some((each) => hasDropped(each, run, write)));
   const stays = (run: Execution): boolean =>
     !gone.includes(run) && gone.every((other) => actsAsNewRequest(write, run, other));
   if (!wrote.some(stays)) return "removed_element_resurrected";
 
-  if (effect.kind !== "signature") return undefined;
+  // A write ends and expires as a whole, so its signature stands for it. A value that is shown without that stands for itself.
+  if (effect.kind !== "signature" && (effect.kind !== "value" || shows(read, runs[0]!))) return undefined;
   if (runs.every((run) => past.certain.some((end) => mustEnd(end, run, write)))) return "delete_undone";
   if (runs.every((run) => finalExpiryMs(run, write) <= read.earliestMs)) return "expired_value_returned";
   return undefined;
 }
 
-/** Whether `later` had read `run`, and left the document without this effect. A concurrent value can hide a value. */
-function hasDropped(later: Execution, run: Execution, effect: Effect): boolean {
+/** Whether `later` had read `run`, and left the document without this effect. */
+function hasDropped(later: Execution, run: Execution, { effect, runs }: Write): boolean {
   if (later === run || !later.saw.has(run)) return false;
-  const token = effect.kind === "value" ? signatureOf(run.request) : effect.token;
-  return removes(later, effect) || !later.shown.has(token);
+  if (removes(later, effect)) return true;
+  if (effect.kind !== "value") return !later.shown.has(effect.token);
+  // A concurrent value can hide a value, so a missing signature has to show that it is gone. That does not suffice for a
+  // request that ran twice, because the merge decides for each of its fields which execution counts.
+  const hasValue = [...later.saw].some((each) => {
+    const other = effectAt(each, effect.path);
+    return other !== undefined && later.shown.has(other.token);
+  });
+  return !shows(later, run) && (runs.length === 1 || !hasValue);
 }
 
 /** A put or delete ends what began before it, whether or not it has read that. Of two puts, one wins whole. */
@@ -240,9 +248,10 @@ function foundIncrement(run: Execution, { effect, read }: Write): boolean {
 }
 
 /** Exception 1: a retry that cannot find its first attempt may act as a new request. `other` has been replaced or has expired. */
-function actsAsNewRequest({ effect, past, rules }: Write, run: Execution, other: Execution): boolean {
+function actsAsNewRequest(write: Write, run: Execution, other: Execution): boolean {
+  const { effect, past, rules } = write;
   if (!rules.allows("repeated retry")) return false;
-  const droppers = past.certain.filter((each) => hasDropped(each, other, effect));
+  const droppers = past.certain.filter((each) => hasDropped(each, other, write));
   // A side that has both executions can forget one before it learns that the other is gone.
   const isForgotten = [run, other].some((each) => forgotAttempt(each, droppers, past.possible, rules));
   if (run.request.kind === "put" || isForgotten || forgotAttempt(other, [run], past.possible, rules))
