@@ -20,6 +20,7 @@ import { abandonWrites, observeAdmission } from "./checkers/admission.ts";
 import { AntiEntropyChecker } from "./checkers/anti-entropy.ts";
 import { CachedDigestChecker } from "./checkers/cached-digests.ts";
 import { ClockReadings } from "./checkers/clock-readings.ts";
+import { ClusterTimeChecker } from "./checkers/cluster-time.ts";
 import { Exemptions } from "./checkers/exemptions.ts";
 import { FailureDetectionChecker } from "./checkers/failure-detection.ts";
 import { DroppedRowChecker } from "./checkers/dropped-rows.ts";
@@ -30,6 +31,7 @@ import { FeedCauses } from "./checkers/feed-causes.ts";
 import { GossipChecker } from "./checkers/gossip.ts";
 import type { KeyHistory, Run, Span } from "./checkers/key-history.ts";
 import { HintChecker } from "./checkers/hints.ts";
+import { LostKeyChecker } from "./checkers/lost-keys.ts";
 import { LostNodeChecker } from "./checkers/lost-nodes.ts";
 import { checkSwap, findRegression, MergeLawChecker } from "./checkers/merge-laws.ts";
 import { checkPromises } from "./checkers/promises.ts";
@@ -112,6 +114,7 @@ export class Cluster {
   readonly expiry: ExpiryChecker = new ExpiryChecker({
     hosts: () => this.hosts,
     clockHosts: () => this.allHosts,
+    hasAnyClockJumped: () => this.clusterTime.hasAnyClockJumped,
     nowMs: () => this.loop.nowMs,
     changesRing: () => this.changesRing,
     hasExpiry: () => this.scenario.expiry !== undefined,
@@ -180,6 +183,8 @@ export class Cluster {
   readonly corruptTrees = new Set<NodeId>();
   readonly violations: Violation[] = [];
   readonly exemptions: Exemptions = new Exemptions(this);
+  readonly lostKeys: LostKeyChecker = new LostKeyChecker(this);
+  readonly clusterTime: ClusterTimeChecker = new ClusterTimeChecker(this);
   readonly clocks = new ClockReadings();
   /** By node: its readings minus virtual time. */
   readonly #clockOffsets = new Map<NodeId, ClockReadings>();
@@ -551,14 +556,18 @@ export class Cluster {
       },
     });
     this.#clockOffsets.set(id, new ClockReadings());
-    host.disk.data.onRestored = (image) =>
-      image === emptyFile ? this.feedCauses.onLogLost() : this.feedCauses.record("rolled back");
+    host.disk.data.onRestored = (image) => {
+      this.lostKeys.onRestored(host, image);
+      if (image === emptyFile) this.feedCauses.onLogLost();
+      else this.feedCauses.record("rolled back");
+    };
     for (const file of [host.disk.data, host.disk.hints])
       file.onReadFailed = () => this.recordDisruption("read failed", [id]);
     host.disk.data.onSynced = (changes) => {
       if (this.hasTombstoneGc) this.tombstoneGc.onCommit(host, "data", changes);
       this.expiry.onDataCommit(host, changes);
       this.losses.onDataCommit(host);
+      this.lostKeys.onDataCommit(host, changes);
       this.executions.onDataCommit(id, changes);
       this.#droppedRows.onDataCommit(host, changes);
       for (const [rowKey, row] of changes)
@@ -608,25 +617,28 @@ export class Cluster {
       abandonWrites(node, (detail) => this.reportViolation("abandoned_write_applied", detail));
     }
     this.writeObserver?.observe(node, ports);
-    this.#observeClock(node, this.#clockOffsets.get(ports.self)!);
+    this.#observeClock(ports.self, node);
     return node;
   }
 
   /** A margin that a node adds to a TTL counts as a reading that is later by so much. */
-  #observeClock({ clusterClock }: DynamoNode, offsets: ClockReadings): void {
-    const { clocks, loop } = this;
+  #observeClock(self: NodeId, node: DynamoNode): void {
+    const [{ clocks, loop }, { clusterClock }] = [this, node];
+    const [offsets, check] = [this.#clockOffsets.get(self)!, this.clusterTime.observe(self, node)];
     const [readClock, readMargin] = [
       clusterClock.nowMs.bind(clusterClock),
       clusterClock.ttlMarginMs.bind(clusterClock),
     ];
     clusterClock.nowMs = () => {
       const readingMs = readClock();
+      check(readingMs, 0);
       clocks.record(loop.nowMs, readingMs);
       offsets.record(loop.nowMs, readingMs - loop.nowMs);
       return readingMs;
     };
     clusterClock.ttlMarginMs = () => {
       const marginMs = readMargin();
+      check(readClock(), marginMs);
       clocks.maxTtlMarginMs = Math.max(clocks.maxTtlMarginMs, marginMs);
       offsets.record(loop.nowMs, readClock() + marginMs - loop.nowMs);
       return marginMs;

@@ -213,6 +213,8 @@ export interface Scenario {
   /** The probabilities that a client sends no context or `none`, and that it sends a stale one. */
   readonly dropsContext: number;
   readonly replaysContext: number;
+  /** The probability that a last-write-wins client writes again, with the context that its write has returned. */
+  readonly chainsWrites?: number;
   readonly networkConditions: NetworkConditions;
   readonly maxPipeDelayMs: number;
   readonly settings: ScenarioSettings;
@@ -378,6 +380,7 @@ function generateBaseScenario(seed: number, selection: Selection): Scenario {
     maxPadding: clients.pick([0, 20, 20, 200, 3_000]),
     dropsContext: clients.pick([0, 0.2, 0.7]),
     replaysContext: clients.pick([0, 0, 0.1, 0.3]),
+    chainsWrites: random.fork("chains").pick([0, 0.3, 0.6]),
     networkConditions: {
       ...generateNetworkConditions(random.fork("weather")),
       ...overrides?.networkConditions,

@@ -23,7 +23,7 @@ export type ViolationKind =
   | "purgeable_too_early"
   /** A value was returned after it expired according to the median clock. */
   | "expired_value_returned"
-  /** Long after healing, a node's cluster time is not the median of the clocks. */
+  /** I28: a node's cluster time is not the median of the clocks that it has heard, or long after healing, of all. */
   | "cluster_time_wrong"
   /** A value expired before the time that was acknowledged for its put or renewal. */
   | "expired_too_early"
@@ -51,6 +51,8 @@ export type ViolationKind =
   | "scan_missed_key"
   /** A put or delete without a context did not replace a write that its read had to find. */
   | "write_missed_durable_write"
+  /** A put or delete was dated after its stamp for a later write that it had found, but that W nodes did not have. */
+  | "later_write_not_stored"
   /** A "not found" from a fallback node was counted although owners were available. */
   | "not_found_too_early"
   /** I5: a hint was deleted before its owner had everything that it contained. */

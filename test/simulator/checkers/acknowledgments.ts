@@ -25,40 +25,53 @@ export function checkAcknowledgment(
   if (isRepeat && dots.length === 1) cluster.marks.hit("retry found its first attempt");
   if (dots.length > 1) cluster.marks.hit("request executed twice");
   const ownDots = dots.filter(({ dot }) => covers(ackContext, dot));
-  const containsWrite = ({ vectorClock }: KeyRecord): boolean =>
-    ownDots.some(({ dot }) => covers(vectorClock, dot));
   if (
     cluster.changesRing &&
     w >= cluster.scenario.writeQuorum &&
     isStoredOnOwnersOnly(cluster, operation, ownDots)
   )
     cluster.ringChanges.onAcknowledged(key, ownDots[0]!, cluster.preferenceList(key).owners);
+  const replicaCount = countIfTooFew(cluster, key, ownDots, { w, sinceMs: operation.invokedMs });
+  // With half of the clocks wrong, every node can have taken it for long expired, so that no disk shows it. That does
+  // not apply to a write that replaces a value without a TTL.
+  const mayBeSwept = (): boolean =>
+    !cluster.expiry.areClocksValid &&
+    cluster.registry.covered(key, ackContext).every(({ writeId }) => cluster.expiry.mayHaveExpired(writeId));
+  if (replicaCount !== undefined && !mayBeSwept()) {
+    cluster.reportViolation(
+      "acknowledged_before_durable",
+      `${id} of ${key}: only ${replicaCount} durable replicas for w=${w}`,
+    );
+  }
+}
+
+/**
+ * Returns how many nodes have persisted one of these versions or a successor, or undefined if they are enough for W. A
+ * node that has lost data since `sinceMs` counts too.
+ */
+export function countIfTooFew(
+  cluster: Cluster,
+  key: string,
+  versions: readonly KnownDot[],
+  { w, sinceMs }: { w: number; sinceMs: number },
+): number | undefined {
+  const containsWrite = ({ vectorClock }: KeyRecord): boolean =>
+    versions.some(({ dot }) => covers(vectorClock, dot));
   let replicaCount = 0;
   for (const host of cluster.allHosts) {
     const { data, hint } = readDurableRecords(host, key);
     const matches = [data, hint].filter((record) => record !== undefined && containsWrite(record));
     // A coordinator whose clock is behind assigns expiry times in the past. Other nodes need not store such a
     // value.
-    if (matches.some((record) => record !== undefined && cluster.expiry.isPurgeable(record))) return;
-    const hasWrite = matches.length > 0;
-    const dataLossMs = cluster.dataLossMs(host.id);
-    if (hasWrite || (dataLossMs !== undefined && dataLossMs >= operation.invokedMs)) replicaCount += 1;
+    if (matches.some((record) => record !== undefined && cluster.expiry.isPurgeable(record)))
+      return undefined;
+    if (matches.length > 0 || (cluster.dataLossMs(host.id) ?? -Infinity) >= sinceMs) replicaCount += 1;
   }
   const required = Math.min(
     w,
     ...cluster.hostsByActiveRing().map((host) => fewestCopies(cluster.routesAt(host, key), w)),
   );
-  // With half of the clocks wrong, every node can have taken it for long expired, so that no disk shows it. That does
-  // not apply to a write that replaces a value without a TTL.
-  const mayBeSwept = (): boolean =>
-    !cluster.expiry.areClocksValid &&
-    cluster.registry.covered(key, ackContext).every(({ writeId }) => cluster.expiry.mayHaveExpired(writeId));
-  if (replicaCount < required && !mayBeSwept()) {
-    cluster.reportViolation(
-      "acknowledged_before_durable",
-      `${id} of ${key}: only ${replicaCount} durable replicas for w=${w}`,
-    );
-  }
+  return replicaCount < required ? replicaCount : undefined;
 }
 
 /**

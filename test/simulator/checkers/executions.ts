@@ -8,6 +8,7 @@ import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/mess
 import { ByteReader } from "../../../node/core/codec/bytes.ts";
 import { readVectorClock } from "../../../node/core/version/codec.ts";
 import { kindOf } from "../../../node/core/version/kind.ts";
+import { compareRanks, NO_RANK } from "../../../node/core/version/rank.ts";
 import type { NewValue } from "../../../node/core/version/record.ts";
 import { isPlausibleStamp } from "../../../node/core/version/request-log.ts";
 import {
@@ -23,6 +24,7 @@ import { keyText } from "../workload/bucket.ts";
 import { formatDot, type KnownDot } from "../workload/dot-registry.ts";
 import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
 import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
+import { countIfTooFew } from "./acknowledgments.ts";
 import { readDurableRecords, rowKeyFor } from "./durable-records.ts";
 import { captureReadGuarantee, hasNewRing, type ReadGuarantee } from "./reads.ts";
 import { decodeValidRecord } from "./valid-record.ts";
@@ -50,7 +52,8 @@ const RETRY_WINDOW_MS = 50_000;
 /**
  * Checks the read that precedes a retry, and a put or delete of values without a context. A node *executes* an attempt
  * when it passes it on, to its store or to another node. It must not do so if the read had to find an earlier
- * execution, and the write must replace all that the read had to find.
+ * execution, and the write must replace all that the read had to find. If that dates it after its stamp, W nodes must
+ * have what it has found.
  *
  * A second execution that passes could not find the first, so the other checkers accept it as a new request
  * (docs/concepts/data-model.md#retries).
@@ -116,23 +119,18 @@ export class ExecutionChecker {
     return { node, key, request, requestHash, guarantee, available, earlier, hasRun: false };
   }
 
-  #onExecution(
-    process: DynamoNode,
-    { requestHash, replacedMs, modifiedMs }: NewValue,
-    seen: VectorClock,
-  ): void {
+  #onExecution(process: DynamoNode, write: NewValue, seen: VectorClock): void {
     const cluster = this.#cluster;
-    const id = cluster.registry.writeIdOf({ requestHash });
+    const { requestHash } = write;
+    const id = cluster.registry.writeIdOf(write);
     cluster.executions.onExecution(id, seen);
     const attempts = [...this.#pending.get(process)!].filter((each) => each.requestHash === requestHash);
     const unrecorded = attempts.find(({ hasRun }) => !hasRun);
     if (unrecorded !== undefined) {
       unrecorded.hasRun = true;
-      // A write with a context is dated after what it has read, although it does not replace that.
-      const read = cluster.registry
-        .all(unrecorded.key)
-        .find((each) => each.writeId !== id && each.modifiedMs === modifiedMs - 1);
-      const laterWrites = this.#laterWrites(unrecorded, read?.modifiedMs ?? replacedMs);
+      const latest = this.#findLatestRead(unrecorded, write, seen);
+      this.#checkStored(unrecorded, write, latest);
+      const laterWrites = this.#laterWrites(unrecorded, write, latest);
       cluster.recordRun(unrecorded.key, id, unrecorded.node, unrecorded.guarantee.atMs, { laterWrites });
     }
     const [attempt, other] = attempts;
@@ -169,14 +167,57 @@ export class ExecutionChecker {
     }
   }
 
-  /** See `Run`. `seenMs` is the latest timestamp that the attempt has seen. A node ignores a stamp in the future. */
-  #laterWrites({ request, node, guarantee }: Attempt, seenMs: number): string | undefined {
+  /** The version of another request that the write is dated after, unless its stamp is later. */
+  #findLatestRead({ key, request }: Attempt, write: NewValue, seen: VectorClock): KnownDot | undefined {
+    const { registry } = this.#cluster;
+    const others = registry.all(key).filter(({ writeId }) => writeId !== registry.writeIdOf(write));
+    const replaced = others.filter(({ dot }) => covers(seen, dot));
+    if (kindOf(request) === "values")
+      return replaced.toSorted((a, b) => compareRanks(a.rank ?? NO_RANK, b.rank ?? NO_RANK)).at(-1);
+    // A write with a context is dated after what it has read, although it does not replace that.
+    return (isPlain(request) ? replaced : others).find(
+      ({ modifiedMs }) => modifiedMs === write.modifiedMs - 1,
+    );
+  }
+
+  /** Otherwise a retry could miss that version, and a node that returns with this run could undo what followed the retry. */
+  #checkStored({ key, request, guarantee }: Attempt, write: NewValue, latest: KnownDot | undefined): void {
+    const cluster = this.#cluster;
+    const { firstSentMs = Infinity, options, requestId } = request;
+    const dateOf = ({ rank, modifiedMs }: Pick<NewValue, "rank" | "modifiedMs">): number =>
+      kindOf(request) === "values" ? (rank?.ms ?? 0) : modifiedMs;
+    if (latest === undefined || !isPlain(request) || !cluster.expiry.areClocksValid) return;
+    if (dateOf(latest) < firstSentMs || dateOf(write) <= firstSentMs) return;
+    cluster.marks.hit("write dated after its stamp");
+    const w = options.w ?? cluster.scenario.writeQuorum;
+    const count = countIfTooFew(cluster, key, [latest], { w, sinceMs: guarantee.atMs });
+    if (count !== undefined)
+      cluster.reportViolation(
+        "later_write_not_stored",
+        `${requestId} of ${key} is dated after ${latest.writeId}, which has only ${count} durable replicas for w=${w}`,
+      );
+  }
+
+  /** See `Run`. A node ignores a stamp in the future. */
+  #laterWrites(
+    { key, request, node, guarantee }: Attempt,
+    { rank }: NewValue,
+    latest: KnownDot | undefined,
+  ): string | undefined {
+    const cluster = this.#cluster;
     const { firstSentMs } = request;
-    if (firstSentMs === undefined || kindOf(request) !== "last-write-wins") return undefined;
-    const { startMs, endMs, minOffsetMs, maxOffsetMs } = this.#cluster.spanOn([node], guarantee.atMs);
+    if (firstSentMs === undefined) return undefined;
+    const { startMs, endMs, minOffsetMs, maxOffsetMs } = cluster.spanOn([node], guarantee.atMs);
     if (![startMs + minOffsetMs, endMs + maxOffsetMs].every((each) => isPlausibleStamp(firstSentMs, each)))
       return undefined;
-    return seenMs < firstSentMs ? "" : String(seenMs);
+    if (kindOf(request) !== "values") return String(Math.max(firstSentMs, (latest?.modifiedMs ?? 0) + 1));
+    if (rank === undefined || cluster.registry.mayShortenContexts(key)) return undefined;
+    const { era, ms } = latest?.rank ?? NO_RANK;
+    const dateMs = Math.max(firstSentMs, ms + 1);
+    // A write also ranks above what nodes have removed of any key, and above the time of a sweep (version/rank.ts).
+    const hasFloor = cluster.collectedMs.size > 0 || cluster.clusterTime.hasAnyClockJumped;
+    const isAboveRemoved = hasFloor && (rank.era > era || rank.ms > dateMs);
+    return isAboveRemoved ? `${rank.era} ${rank.ms}` : `${era} ${dateMs}`;
   }
 
   /**

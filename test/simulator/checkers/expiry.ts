@@ -22,6 +22,8 @@ export interface ExpiryCheckerDeps {
   hosts(): readonly SimulatedHost[];
   /** Includes destroyed hosts, whose clocks have dated what is on the other disks. */
   clockHosts(): readonly SimulatedHost[];
+  /** Even if it has been corrected since. */
+  hasAnyClockJumped(): boolean;
   /** Virtual time. */
   nowMs(): number;
   changesRing(): boolean;
@@ -74,9 +76,11 @@ export class ExpiryChecker {
 
   /**
    * Whether, in addition, every running node has sampled enough clocks. A node starts with only its own, and
-   * while other nodes are down or not yet connected, half of the clocks that it samples can be wrong.
+   * while other nodes are down or not yet connected, half of the clocks that it samples can be wrong. What the nodes
+   * say about that counts only once a clock has really jumped.
    */
   get isClusterTimeReliable(): boolean {
+    if (!this.#deps.hasAnyClockJumped()) return true;
     const running = this.#deps.hosts().flatMap((host) => (host.node === undefined ? [] : host));
     const hasCorrectMajority = 2 * running.filter(hasClockJumped).length < running.length;
     const clocks = running.map(({ node }) => node!.clusterClock);

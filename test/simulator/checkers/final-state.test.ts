@@ -1,5 +1,6 @@
 import { expect } from "chai";
 import { NO_EXPIRY } from "../../../node/core/version/lifetime.ts";
+import { NO_RANK } from "../../../node/core/version/rank.ts";
 import type { KeyRecord, Sibling } from "../../../node/core/version/record.ts";
 import {
   type ActorId,
@@ -34,7 +35,7 @@ function write(n: number, overrides: Partial<WriteOperation> = {}): WriteOperati
 
 function sibling(n: number, tombstone = false): Sibling {
   const bytes = new Uint8Array(0);
-  const meta = { contentType: "", modifiedMs: 0, replacedMs: 0, lifetime: NO_EXPIRY, unknownFields: [] };
+  const meta = { contentType: "", modifiedMs: 0, lifetime: NO_EXPIRY, unknownFields: [] };
   return { dot: dot(n), tombstone, value: bytes, requestHash: `w${n}`, ...meta };
 }
 
@@ -47,7 +48,8 @@ function state(writes: WriteOperation[], siblings: Sibling[], dots: Record<strin
     });
   const registry = { dotsOf, writeIdOf: ({ requestHash }: Pick<Sibling, "requestHash">) => requestHash };
   const history = { writesOf: () => writes };
-  return { key: "k", record, history, registry, foundBy: () => upTo(0), isRemembered: () => true };
+  const executions = { foundBy: () => upTo(0), hasTwoDates: () => false, isRemembered: () => true };
+  return { key: "k", record, history, registry, ...executions };
 }
 
 const kinds = (violations: readonly { kind: string; detail: string }[]): string[] =>
@@ -125,17 +127,25 @@ describe("simulator: final state checkers", () => {
     expect(findResurrectedWrites(state(writes, [sibling(1)]))).to.deep.equal([]);
   });
 
-  it("accept a second execution of a replaced write only if it replaced something later, or the first is forgotten", () => {
-    const check = (sentContext: VectorClock | undefined, replacedMs: number, isRemembered = true): number => {
+  it("accept a second execution of a replaced write only if it has found a later write, or the first is forgotten", () => {
+    const check = (rankMs: number | undefined, hasTwoDates: boolean, isRemembered = true): number => {
+      const rankAt = (ms: number) => (rankMs === undefined ? {} : { rank: { ...NO_RANK, ms } });
       const writes = [
-        write(1, { attempts: 2, sentContext }),
+        write(1, { attempts: 2, sentContext: rankMs === undefined ? upTo(0) : undefined }),
         write(2, { observedIds: ["w1"], sentContext: upTo(1) }),
       ];
-      const final = state(writes, [sibling(2), { ...sibling(1), dot: dot(5), replacedMs }], { w1: [1, 5] });
-      return findResurrectedWrites({ ...final, isRemembered: () => isRemembered }).length;
+      const second = { ...sibling(1), dot: dot(5), ...rankAt(rankMs ?? 0) };
+      const final = state(writes, [sibling(2), second], { w1: [1, 5] });
+      const dotsOf = (id: string) => final.registry.dotsOf(id).map((each) => ({ ...each, ...rankAt(10) }));
+      return findResurrectedWrites({
+        ...final,
+        registry: { ...final.registry, dotsOf },
+        hasTwoDates: () => hasTwoDates,
+        isRemembered: () => isRemembered,
+      }).length;
     };
-    expect([check(undefined, 3), check(undefined, 0, false)]).to.deep.equal([0, 0]);
-    expect([check(undefined, 0), check(upTo(0), 3)]).to.deep.equal([1, 1]);
+    expect([check(20, true), check(10, false, false)]).to.deep.equal([0, 0]);
+    expect([check(20, false), check(5, true), check(undefined, true)]).to.not.include(0);
   });
 
   it("report a rejected write that was applied", () => {

@@ -12,6 +12,7 @@ import { type DotRegistry, formatDot, type KnownDot, outranks } from "../workloa
 import type { Violation } from "../violation.ts";
 import { mergeAllReplicas } from "./durable-records.ts";
 import { ownersRemembering } from "./executions.ts";
+import { haveOneDate } from "./key-history.ts";
 
 /**
  * Compares the final state of each key, which is the merge of its replicas and hints on all disks, with the
@@ -28,6 +29,8 @@ export interface FinalState {
   readonly foundBy: (writeId: string) => VectorClock;
   /** Whether an owner remembers this version, even if it has been replaced. */
   readonly isRemembered: (version: KnownDot) => boolean;
+  /** Whether the executions of a write lack its stamp, or have found different later writes. */
+  readonly hasTwoDates: (writeId: string) => boolean;
   /** The IDs of writes that were present until they were purged. */
   readonly purgedIds?: ReadonlySet<string>;
   /** Covers the dots of the purged records and of pruned actors. */
@@ -61,6 +64,8 @@ export function checkFinalStates(cluster: Cluster, keys: readonly string[]): voi
       purgedClock,
       nowMs: expiry.timeMs,
       foundBy: (id) => executions.seenBy(id),
+      hasTwoDates: (id) =>
+        !haveOneDate(cluster.histories.get(key)?.writes.find((each) => each.id === id)?.runs ?? []),
       isRemembered: ({ dot, writeId }) =>
         !registry.mayForgetRetries(key) &&
         !expiry.mayHaveExpired(writeId) &&
@@ -211,17 +216,17 @@ export function findResurrectedWrites(state: FinalState): UntimedViolation[] {
 
 /**
  * Whether one execution of a request may stay although another has been replaced. That takes an attempt that could not
- * find the other (executions.ts), and that either replaced something later, or met no owner that remembers the other.
+ * find the other (executions.ts), and that either has a later date, or met no owner that remembers the other.
  */
 function maySurvive(
-  { isRemembered }: FinalState,
-  { sentContext }: WriteOperation,
+  { hasTwoDates, isRemembered }: FinalState,
+  { id }: WriteOperation,
   survivor: Sibling,
   replaced: KnownDot,
 ): boolean {
   if (sameDot(survivor.dot, replaced.dot)) return false;
-  const hasReplacedLater = sentContext === undefined && survivor.replacedMs >= replaced.modifiedMs;
-  return survivor.tombstone || hasReplacedLater || !isRemembered(replaced);
+  const isLater = outranks(survivor, replaced) && hasTwoDates(id);
+  return survivor.tombstone || isLater || !isRemembered(replaced);
 }
 
 /** Maps each write to the transitive closure of the writes that its client had observed. */

@@ -99,22 +99,18 @@ describe("simulator: what a client would accept", () => {
     expect(verdict(checkValues, history(2), read(900, ["a"]))).to.equal("acknowledged_write_lost");
   });
 
-  it("lets an earlier put win only if a first attempt that its retry had overtaken can have removed the later one", () => {
-    const history = (firstMs: number, readOwners: number) => [
+  it("lets a delayed first attempt win against a later put, but not remove it in favor of an earlier one", () => {
+    const writes = [
       write("a", 50, {}, [
         { ...span(100), number: 2 },
-        { ...span(firstMs), number: 1, readOwners: 0 },
+        { ...span(400), number: 1, readOwners: 0 },
       ]),
       write("y", 200),
-      write("x", 300, {}, [{ readOwners }]),
+      write("x", 300, {}, [{ readOwners: 0 }]),
     ];
     for (const rules of [checkValues, checkLww]) {
-      expect(verdict(rules, history(400, 0), read(900, ["y"]))).to.equal("repeated retry, stale read");
-      expect(verdict(rules, history(400, 2), read(900, ["y"]))).to.equal("later_write_hidden");
-      expect(verdict(rules, history(250, 0), read(900, ["y"]))).to.be.oneOf([
-        "later_write_hidden",
-        "acknowledged_write_lost",
-      ]);
+      expect(verdict(rules, writes, read(900, ["a"]))).to.equal("repeated retry, stale read");
+      expect(verdict(rules, writes, read(900, ["y"]))).to.equal("later_write_hidden");
     }
   });
 
@@ -148,6 +144,19 @@ describe("simulator: what a client would accept", () => {
     expect(verdict(checkLww, history(400), read(90_000, ["b"]))).to.equal("delete_undone");
     expect(verdict(checkLww, history(80_000), read(90_000, ["b"]))).to.equal("delete_undone");
     expect(verdict(checkLww, history(80_000), read(90_000, ["b"]), true)).to.equal("forgotten removal");
+  });
+
+  it("keeps a logout final against the context of any earlier write, and of no later one", () => {
+    const after = (writer: Write, id: string, startMs: number): Write =>
+      write(id, startMs, { context: { ids: [writer.id], writer } });
+    const [login, logout] = [write("a", 100), write("d", 300, DELETE)];
+    const save = after(login, "b", 400);
+    const saves = [login, logout, save, after(save, "c", 500)];
+    expect(verdict(checkLww, saves, read(900, []))).to.equal("");
+    expect(verdict(checkLww, saves, read(900, ["c"]))).to.equal("delete_undone");
+    const newLogin = [login, logout, after(logout, "b", 400)];
+    expect(verdict(checkLww, newLogin, read(900, ["b"]))).to.equal("");
+    expect(verdict(checkLww, newLogin, read(900, []))).to.equal("acknowledged_write_lost");
   });
 
   it("lets only one of two concurrent puts of a document win", () => {

@@ -71,6 +71,8 @@ export interface Context {
   readonly readMs?: number | undefined;
   /** That read, if the context comes directly from a get. */
   readonly read?: Read | undefined;
+  /** If the last write wins, the put or delete whose response or error it comes from. */
+  readonly writer?: Write | undefined;
 }
 
 export interface Write extends Request {
@@ -192,9 +194,10 @@ export class View {
     const { context, attempts } = later;
     if (context === undefined)
       return attempts.every((each) => each.outcome === "rejected" || this.mustSee(each, earlier));
-    return (
-      context.ids.includes(earlier.id) || (context.read !== undefined && this.mustSee(context.read, earlier))
-    );
+    const { ids, read, writer } = context;
+    if (ids.includes(earlier.id) || (read !== undefined && this.mustSee(read, earlier))) return true;
+    // The context that a retry returns need not cover what a write without a context has found.
+    return writer?.context !== undefined && this.hasSeen(writer, earlier);
   }
 
   /** Whether `later` certainly comes after `earlier` where writes are ordered by time. */
@@ -335,30 +338,6 @@ export function mayHaveBeenPurged(view: View, write: Write, winner: Write): bool
   // Exception 3 for the write itself. A delete is forgotten with a later value that has taken its place.
   const expired = view.writes.filter((each) => view.mayHaveExpired(each) && !view.follows(write, each));
   return expired.length > 0 && view.allows(write.kind === "delete" ? "forgotten removal" : "local expiry");
-}
-
-/**
- * Exception 1: whether one of `others` had a first attempt that was delayed beyond its retry, and can have replaced `write`
- * before that met `winner`. Such an attempt is a duplicate, so `winner` is shown in its place.
- */
-export function mayLoseToDelayedAttempt(
-  view: View,
-  write: Write,
-  winner: Write,
-  others: readonly Write[] = view.writes,
-): boolean {
-  if (view.hasSeen(write, winner) && !view.mayActTwice(winner)) return false;
-  return others.some((other) => {
-    const untilMs = other.attempts.findLast(({ number }) => number === 1)?.endMs ?? -Infinity;
-    const retries = other.attempts.filter(({ number, startMs }) => number > 1 && startMs < untilMs);
-    return (
-      other !== write &&
-      other !== winner &&
-      write.startMs < untilMs &&
-      retries.length > 0 &&
-      view.mayActTwice(other)
-    );
-  });
 }
 
 /** By how much two nodes' cluster time may differ before that counts as clock skew for retries and misses. */

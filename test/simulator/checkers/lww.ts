@@ -4,7 +4,6 @@ import {
   type Finding,
   MAX_SKEW_MS,
   mayHaveBeenPurged,
-  mayLoseToDelayedAttempt,
   MIN_RETENTION_MS,
   type View,
   type Write,
@@ -12,7 +11,7 @@ import {
 
 /**
  * The rules for a read of a last-write-wins value, as a client would apply them (key-history.ts). A put without a
- * context, or with that of a read that found nothing, begins a *history*, and other puts continue one.
+ * context, or with that of a delete or of a read that found nothing, begins a *history*, and other puts continue one.
  */
 export function checkLww(view: View): Finding | undefined {
   if (view.read.shown.size > 1) return { kind: "duplicate_sibling", detail: "several values are shown" };
@@ -24,8 +23,7 @@ export function checkLww(view: View): Finding | undefined {
 function checkMissing(view: View): Finding | undefined {
   const puts = view.due.filter((each) => each.kind === "put" && !mayLoseToDelete(view, each));
   const isLast = (end: Write): boolean =>
-    (end.kind === "delete" || view.mayHaveExpired(end)) &&
-    !puts.some((put) => view.follows(put, end) && !mayLoseToDelayedAttempt(view, put, end));
+    (end.kind === "delete" || view.mayHaveExpired(end)) && !puts.some((put) => view.follows(put, end));
   if (puts.length === 0 || view.writes.some(isLast)) return undefined;
   return {
     kind: "acknowledged_write_lost",
@@ -41,7 +39,7 @@ function checkWinner(view: View, winner: Write): Finding | undefined {
     // Even a put that loses to a delete has replaced what it had seen.
     const hasReplaced = write !== winner && view.hasSeen(write, winner) && !view.mayActTwice(winner);
     const hides =
-      view.follows(write, winner) && !mayLoseToDelete(view, write) && !mayNeverMeet(view, write, winner);
+      view.follows(write, winner) && !mayLoseToDelete(view, write) && !mayHaveBeenPurged(view, write, winner);
     if (hasReplaced || hides)
       return { kind: "later_write_hidden", detail: `${id} hides the later ${write.kind} ${write.id}` };
     if (write.kind === "delete" && endsHistory(view, write, winner))
@@ -53,7 +51,7 @@ function checkWinner(view: View, winner: Write): Finding | undefined {
     each !== winner &&
     each.startMs < earlier.endMs &&
     !view.follows(winner, each) &&
-    (mayLoseToDelete(view, each) || mayNeverMeet(view, each, winner));
+    (mayLoseToDelete(view, each) || mayHaveBeenPurged(view, each, winner));
   if (view.writes.some(mayStopHiding)) return undefined;
   return {
     kind: "superseded_value_resurrected",
@@ -61,20 +59,27 @@ function checkWinner(view: View, winner: Write): Finding | undefined {
   };
 }
 
-/** Whether `write` can have been gone before it was merged with `winner`. */
-function mayNeverMeet(view: View, write: Write, winner: Write): boolean {
-  return mayHaveBeenPurged(view, write, winner) || mayLoseToDelayedAttempt(view, write, winner);
+/** The earliest put from which this one has got its context, through the responses of puts alone. Both have one history. */
+function firstOfChain(put: Write): Write {
+  const writer = put.context?.writer;
+  return writer?.kind === "put" ? firstOfChain(writer) : put;
 }
 
-/** A put with a context loses to a delete since that read, or since the history began if the read has missed it. */
+/**
+ * A put with a context loses to a delete since its history began. If the context stems from a read, that must be a delete
+ * since that read, or one that the read has missed.
+ */
 function mayLoseToDelete(view: View, put: Write): boolean {
-  const read = put.context?.read;
-  if (put.kind === "delete" || read === undefined) return false;
+  if (put.kind === "delete" || put.context === undefined) return false;
+  const first = firstOfChain(put);
+  const { read, writer: beginning = first } = first.context ?? {};
   return view.writes.some((end) => {
     if (end.kind !== "delete") return false;
+    if (read === undefined)
+      return end === beginning ? view.mayHaveTwoDates(end) : !view.follows(beginning, end);
     const endMs = view.datedByMs(end);
     if (endMs >= read.startMs) return true;
-    if (view.hasSeen(put, end) && !view.mayHaveTwoDates(end)) return false;
+    if (view.hasSeen(first, end) && !view.mayHaveTwoDates(end)) return false;
     return view.latestClockMs(endMs) >= earliestOriginMs(view, put) && view.allows("built on a deleted base");
   });
 }
@@ -88,23 +93,26 @@ function endsHistory(view: View, end: Write, put: Write): boolean {
   const isLate = view.latestClockMs(view.actsUntilMs(put)) >= earliestClockMs(end) + MIN_RETENTION_MS;
   // The tombstone of a value with a TTL stops counting when it could be swept, even in a record that stays.
   const isGone = view.causes.wasPurged || view.writes.some((each) => view.mayHaveExpired(each));
-  return !(isLate && isGone && view.allows("forgotten removal")) && !mayNeverMeet(view, end, put);
+  return !(isLate && isGone && view.allows("forgotten removal")) && !mayHaveBeenPurged(view, end, put);
 }
 
 function earliestOriginMs(view: View, put: Write): number {
-  const { ids, read } = put.context ?? {};
-  if (read === undefined) return earliestDateMs(put);
+  const first = firstOfChain(put);
+  const { ids, read, writer = first } = first.context ?? {};
+  if (read === undefined) return earliestDateMs(writer);
   const shown = view.writes.find(({ id }) => ids!.includes(id));
   return shown === undefined ? read.startMs + read.minOffsetMs - MAX_SKEW_MS : earliestOriginMs(view, shown);
 }
 
 /** In virtual time. A put continues the youngest history that its read has met, even if that one was hidden. */
 function latestBeginning(view: View, put: Write): number {
-  const { ids, read } = put.context ?? {};
-  if (read === undefined) return view.actsUntilMs(put);
+  const first = firstOfChain(put);
+  const { ids, read, writer = first } = first.context ?? {};
+  if (read === undefined) return view.actsUntilMs(writer);
   if (ids!.length === 0) return read.endMs;
   const beginnings = view.writes
-    .filter(({ kind, startMs, context }) => kind === "put" && startMs < read.endMs && !context?.ids.length)
+    .filter(({ kind, startMs }) => kind === "put" && startMs < read.endMs)
+    .filter((each) => !firstOfChain(each).context?.read?.shown.size)
     .map((each) => Math.min(latestBeginning(view, each), read.endMs));
   return Math.max(...beginnings);
 }

@@ -1,11 +1,4 @@
-import {
-  earliestClockMs,
-  type Finding,
-  mayHaveBeenPurged,
-  mayLoseToDelayedAttempt,
-  type View,
-  type Write,
-} from "./key-history.ts";
+import { earliestClockMs, type Finding, mayHaveBeenPurged, type View, type Write } from "./key-history.ts";
 
 /** The rules for a read of values that keep siblings, as a client would apply them (key-history.ts). */
 export function checkValues(view: View): Finding | undefined {
@@ -22,7 +15,7 @@ export function checkValues(view: View): Finding | undefined {
       detail: `${plain!.id} and ${rival.id} are siblings without a context`,
     };
   const later =
-    plain && view.due.find((each) => mustReplace(view, each, plain) && !mayStopHiding(view, each, plain));
+    plain && view.due.find((each) => mustReplace(view, each, plain) && !mayHaveBeenPurged(view, each, plain));
   if (later !== undefined)
     return { kind: "later_write_hidden", detail: `${plain!.id} hides the later ${later.kind} ${later.id}` };
   for (const write of shown) {
@@ -37,7 +30,9 @@ export function checkValues(view: View): Finding | undefined {
       earlier !== undefined &&
       !view.writes.some(
         (each) =>
-          each.startMs < earlier.endMs && mayReplace(view, each, write) && mayStopHiding(view, each, write),
+          each.startMs < earlier.endMs &&
+          mayReplace(view, each, write) &&
+          mayHaveBeenPurged(view, each, write),
       ) &&
       !(view.mayHaveExpired(write, undefined, earlier) && view.allows("local expiry"))
     )
@@ -59,15 +54,6 @@ function mustReplace(view: View, later: Write, earlier: Write): boolean {
 
 function mayReplace(view: View, winner: Write, loser: Write): boolean {
   return winner !== loser && isPlain(winner) && isPlain(loser) && !mustReplace(view, loser, winner);
-}
-
-/** The winner can be purged or replaced before the loser arrives, or be an execution that turns out to be a duplicate. */
-function mayStopHiding(view: View, winner: Write, loser: Write): boolean {
-  return (
-    mayHaveBeenPurged(view, winner, loser) ||
-    mayLoseToDelayedAttempt(view, winner, loser, view.writes.filter(isPlain)) ||
-    (!mustReplace(view, winner, loser) && view.mayActTwice(winner))
-  );
 }
 
 /**

@@ -83,8 +83,7 @@ export class FaultExecutor {
         this.#sickUntilMs.set(fault.node, this.#cluster.loop.nowMs + fault.durationMs);
         return this.#sicken(fault);
       case "wall_jump":
-        this.#host(fault.node).hardwareClock.wallOffsetMs += fault.byMs;
-        return;
+        return this.#cluster.clusterTime.jump(this.#host(fault.node), fault.byMs);
       case "slow_disk":
       case "disk_full":
       case "failing_commit":
@@ -231,8 +230,11 @@ export class FaultExecutor {
     this.#cluster.recordDataLoss(host);
     this.#cluster.marks.hit(isCorrupt ? "row corrupted" : "row lost");
     this.#cluster.losses.onRowLoss(host.id, rowKey, isCorrupt && database === "data");
-    if (database === "data") this.#cluster.exemptions.onRowLoss(host, rowKey, isCorrupt);
-    if (database === "data") this.#cluster.cachedDigests.get(host.id)?.unnoticedDamage.add(rowKey);
+    if (database === "data") {
+      this.#cluster.exemptions.onRowLoss(host, rowKey, isCorrupt);
+      this.#cluster.lostKeys.onRowLoss(host, rowKey);
+      this.#cluster.cachedDigests.get(host.id)?.unnoticedDamage.add(rowKey);
+    }
     if (isUndecodable) file.truncateRecord(rowKey, simulatedHash);
     else if (isCorrupt) return file.flipBit(rowKey, random);
     else file.loseRow(rowKey);

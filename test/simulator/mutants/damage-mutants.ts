@@ -124,4 +124,21 @@ export const DAMAGE_MUTANTS: readonly Mutant[] = [
     breaks: "a key that was corrupt on W owners is repaired from another, and no loss is reported",
     edits: [{ file: CORRUPT_ROWS, search: "this.#incomplete.add(partition);", replace: "void partition;" }],
   },
+  {
+    name: "copies_lost_without_cause",
+    breaks:
+      "the corruption of one row also destroys the other copies of its key, which no fault accounts for",
+    needs: ["conditional_writes", "corrupt_row"],
+    edits: [
+      {
+        file: "test/simulator/faults/fault-executor.ts",
+        search: "    if (isUndecodable) file.truncateRecord(",
+        replace:
+          "    for (const { disk } of this.#cluster.hosts)\n" +
+          "      if (isCorrupt && disk !== host.disk && disk[database].rows.has(rowKey))\n" +
+          "        disk[database].flipBit(rowKey, random);\n" +
+          "    if (isUndecodable) file.truncateRecord(",
+      },
+    ],
+  },
 ];

@@ -221,4 +221,30 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "latest_clock_while_sample_is_old",
+    breaks: "while a member is silent, cluster time is the latest clock instead of the median",
+    needs: ["registers", "expiry", "wall_jump", "network_partition", "default_quorums"],
+    edits: [
+      {
+        file: "node/core/membership/cluster-clock.ts",
+        search: "differences[(differences.length - 1) >> 1]!",
+        replace:
+          "[...this.#samples.values()].some(({ receivedAtMs }) => monotonicMs - receivedAtMs > 3_000) " +
+          "? differences.at(-1)! : differences[(differences.length - 1) >> 1]!",
+      },
+    ],
+  },
+  {
+    name: "cluster_time_never_reliable",
+    breaks: "a node never trusts cluster time, and so sweeps nothing",
+    needs: ["registers", "expiry", "sweep"],
+    edits: [
+      {
+        file: "node/core/membership/cluster-clock.ts",
+        search: "return this.#hasEnoughSamples(monotonicMs) && !hasJumped;",
+        replace: "return false;",
+      },
+    ],
+  },
 ];

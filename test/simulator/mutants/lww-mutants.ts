@@ -152,4 +152,15 @@ export const LWW_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "context_of_save_begins_history",
+    breaks: "the context that a put returns has lost its origin, so a second save undoes a logout",
+    edits: [
+      {
+        file: "node/core/coordinator/put.ts",
+        search: "...timestampsAfter(write),",
+        replace: "...timestampsAfter({ ...write, originMs: undefined }),",
+      },
+    ],
+  },
 ];

@@ -245,7 +245,7 @@ const successiveLeases: Script = async (race, a, b, c) => {
   const acquire = (host: SimulatedHost) =>
     race.send(host, put("absent", `"v${history.requests.length}"`, RESTART_MS));
   const shiftClocks = (byMs: number): Promise<void> => {
-    for (const { hardwareClock } of cluster.hosts) hardwareClock.wallOffsetMs += byMs;
+    for (const host of cluster.hosts) cluster.clusterTime.jump(host, byMs);
     return race.sleep(RECOVERY_LIMIT_MS);
   };
   await acquire(a);

@@ -3,7 +3,7 @@ import type { Allows } from "../checkers/excuses.ts";
 import { type Finding, RENEWAL_FACTOR, type Write } from "../checkers/key-history.ts";
 import { decodeValidRecord } from "../checkers/valid-record.ts";
 import type { Cluster } from "../cluster.ts";
-import { hasOnlyFailedWrites, readFromAllOwners } from "../workload/observed-key.ts";
+import { readFromAllOwners } from "../workload/observed-key.ts";
 import { awaitConvergence } from "./converge.ts";
 
 const POLL_INTERVAL_MS = 1_000;
@@ -26,12 +26,9 @@ export async function checkGarbageRemoved(cluster: Cluster): Promise<void> {
   const { loop, histories, marks, scenario, verdicts } = cluster;
   const missing: string[] = [];
   const findMissing = async (): Promise<void> => {
-    for (const [key, history] of histories) {
-      const { writes } = history;
+    for (const [key, { writes }] of histories) {
       const isDue = writes.length > 0 && writes.every((each) => maxAgeMs(each) <= MAX_AGE_WAIT_MS);
-      const skipsLost = hasOnlyFailedWrites(history);
-      if (isDue && (await readFromAllOwners(cluster, key, { skipsLost }))?.siblings.length === 0)
-        missing.push(key);
+      if (isDue && (await readFromAllOwners(cluster, key))?.siblings.length === 0) missing.push(key);
     }
   };
   await cluster.complete("the reads of missing keys", findMissing());

@@ -1,7 +1,6 @@
 import type { RequestError } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
 import { MAX_CLOCK_SKEW_MS } from "../../../node/core/version/lifetime.ts";
-import { mergeAllReplicas } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import type { Finding } from "../checkers/key-history.ts";
 import type { KeyLoss } from "../checkers/lost-nodes.ts";
@@ -14,7 +13,6 @@ import { AttemptCounter, type NumberedAttempt } from "./attempt-counter.ts";
 import { bucketAndKey } from "./bucket.ts";
 import { callNode } from "./client-link.ts";
 import { type Answer, type Command, get } from "./conditional-commands.ts";
-import { hasOnlyCorruptCopies } from "./observed-key.ts";
 
 export interface Request {
   readonly id: string;
@@ -79,6 +77,10 @@ export class ConditionalHistory {
     this.#cluster = cluster;
     this.#random = cluster.random.fork("conditional requests", key);
     cluster.keys.add(key);
+    // A phase may read a key through a second history, which has seen none of its writes.
+    const { conditionalKeys } = cluster.lostKeys;
+    if (!conditionalKeys.has(key))
+      conditionalKeys.set(key, { wasWritten: () => this.#wasWritten(), spans: () => this.#spans() });
   }
 
   /**
@@ -150,27 +152,21 @@ export class ConditionalHistory {
     return undefined;
   }
 
-  /** Whether no node has an intact copy, and the ring reports that (data_lost in troubleshooting.md). */
+  /** Whether the key may be lost, and the ring reports that (data_lost in troubleshooting.md). */
   #isLost(): boolean {
-    const { hosts, members } = this.#cluster;
+    const { lostKeys, members } = this.#cluster;
     const { partition } = this.#cluster.preferenceList(this.key);
     const isReported = members.every(({ node }) =>
       node?.ring.current()?.loss?.damagedPartitions.includes(partition),
     );
-    return isReported && mergeAllReplicas(hosts, this.key) === undefined;
+    return isReported && lostKeys.mayBeLost(this.key);
   }
 
-  /**
-   * Whether `key_lost` is a correct response: a row of the key was corrupted, and no node has an intact copy. If a
-   * client has been told of a write or a value, the faults must also exceed what the guarantees cover.
-   */
-  #mayBeReportedLost(): boolean {
-    if (!hasOnlyCorruptCopies(this.#cluster, this.key)) return false;
-    const wasWritten = this.requests
+  #wasWritten(): boolean {
+    return this.requests
       .flatMap(({ attempts }) => attempts)
       .map(({ response }) => toAnswer(response?.result))
       .some((answer) => answer?.isChange === true || answer?.tagged?.text !== undefined);
-    return !wasWritten || this.#cluster.exemptions.find(this.key, this.#spans()) !== undefined;
   }
 
   #spans(): { startMs: number; endMs: number }[] {
@@ -244,7 +240,7 @@ export class ConditionalHistory {
       const attempt: Attempt = { number, startMs: loop.nowMs };
       attempts.push(attempt);
       trace.line(loop.nowMs, `${label} starts`);
-      const wasLost = this.#mayBeReportedLost();
+      const checkLost = cluster.lostKeys.onRequest(this.key);
       const result = await command.send(node, envelope);
       const minClockMs = clocks.minSince(attempts[0]!.startMs);
       Object.assign(attempt, {
@@ -252,10 +248,7 @@ export class ConditionalHistory {
       });
       trace.line(loop.nowMs, `${label}: ${describe(result)}`);
       if (result.kind === "answer") marks.hit("conditional request answered");
-      else if (result.code === "key_lost" && wasLost && this.#mayBeReportedLost())
-        cluster.verdicts.judge(this.key, (allows) =>
-          allows("damaged row") ? undefined : { kind: "wrongly_rejected", detail: describe(result) },
-        );
+      else if (result.code === "key_lost") checkLost();
       else if (!EXPECTED_ERRORS.has(result.code))
         cluster.reportViolation("wrongly_rejected", `${label}: ${describe(result)}`);
       else marks.hit(result.maybeApplied ? "conditional request uncertain" : "conditional request failed");

@@ -294,7 +294,7 @@ class Consumer {
     const cluster = this.#cluster;
     const differences = new Map<string, (allows: Allows) => Finding | undefined>();
     for (const key of [...cluster.keys].filter((each) => bucketOf(each) === this.#bucket)) {
-      const { siblings = [], span } = (await readFromAllOwners(cluster, key, { skipsLost: true })) ?? {};
+      const { siblings = [], span } = (await readFromAllOwners(cluster, key)) ?? {};
       if (span === undefined) continue;
       const record = session.records.get(key);
       const nowMs = span.endMs + span.maxOffsetMs;

@@ -19,7 +19,6 @@ function createRecord(requestId: string): KeyRecord {
     value: utf8.encode(requestId),
     contentType: "",
     modifiedMs: 1,
-    replacedMs: 0,
     requestHash: requestId.slice(1).padStart(16, "0"),
   };
   return put(empty, { seen: emptyClock, dot: { actor, n: 1 }, value });

@@ -25,7 +25,10 @@ const MAX_ATTEMPTS = 3;
 const MAX_DELAY_MS = 3_000;
 const DEFAULTS = { r: undefined, w: undefined, pr: undefined, pw: undefined, timeoutMs: undefined };
 
-type ReadContext = Context & { readonly bytes: Uint8Array };
+/** How many writes in a row can each use the context that the one before has returned. */
+const MAX_CHAIN = 3;
+
+type ReceivedContext = Context & { readonly bytes: Uint8Array };
 
 /** The last-write-wins workload. Some keys are written in both bursts, so that writes meet what GC has left. */
 export function lwwClients(cluster: Cluster): Workload {
@@ -45,8 +48,8 @@ export function lwwClients(cluster: Cluster): Workload {
 }
 
 /**
- * The clients of one key in a last-write-wins bucket. They put and delete through random nodes, with or
- * without a context. Later writes hide what earlier ones have done, so a run uses many keys with a few operations each.
+ * The clients of one key in a last-write-wins bucket. They put and delete through random nodes, without a
+ * context, or with that of a get, of a write or of its error. Later writes hide what earlier ones have done, so a run uses many keys with a few operations each.
  */
 export class LwwClients {
   readonly #cluster: Cluster;
@@ -87,14 +90,26 @@ export class LwwClients {
   async #operate(id: string, random: SeededRandom): Promise<void> {
     const operation = random.pick(OPERATIONS);
     const kind = operation.endsWith("put") ? "put" : "delete";
-    if (operation === kind) return this.#write({ id, kind, context: undefined }, random);
-    const context = await this.#read(random.fork("read"));
-    if (context === undefined) return;
-    await this.#cluster.sleep(random.skewed(1, 2_000));
-    return this.#write({ id, kind, context }, random);
+    let context: ReceivedContext | undefined;
+    if (operation !== kind) {
+      context = await this.#read(random.fork("read"));
+      if (context === undefined) return;
+      await this.#cluster.sleep(random.skewed(1, 2_000));
+    }
+    context = await this.#write({ id, kind, context }, random);
+    for (let i = 1; i <= MAX_CHAIN && context !== undefined; i++) {
+      const next = random.fork("chain", i);
+      if (!next.chance(this.#cluster.scenario.chainsWrites ?? 0)) return;
+      this.#cluster.marks.hit("context of a last-write-wins write sent");
+      await this.#cluster.sleep(next.skewed(1, 1_000));
+      context = await this.#write(
+        { id: `${id}+${i}`, kind: next.chance(0.8) ? "put" : "delete", context },
+        next,
+      );
+    }
   }
 
-  async #read(random: SeededRandom): Promise<ReadContext | undefined> {
+  async #read(random: SeededRandom): Promise<ReceivedContext | undefined> {
     let read: Read | undefined;
     const response = await this.#call(`get ${this.#observed.key}`, random, (node) =>
       this.#observed.get(node, this.#options, (each) => (read = each)),
@@ -103,10 +118,11 @@ export class LwwClients {
     return { bytes: response.result.context!, ids: [...read!.shown.keys()], read };
   }
 
+  /** Resolves to the context that a shipped client would have in the end: that of its response, or of the last error with one. */
   async #write(
-    { id, kind, context }: { id: string; kind: "put" | "delete"; context: ReadContext | undefined },
+    { id, kind, context }: { id: string; kind: "put" | "delete"; context: ReceivedContext | undefined },
     random: SeededRandom,
-  ): Promise<void> {
+  ): Promise<ReceivedContext | undefined> {
     const { hosts, loop, trace } = this.#cluster;
     const { key } = this.#observed;
     const ttlMs = kind === "put" && random.chance(0.25) ? 1_000 + random.below(10_000) : undefined;
@@ -148,16 +164,21 @@ export class LwwClients {
     // retry.
     const first = random.fork("delayed").chance(0.25) ? counter.next() : undefined;
     const delayed = first && this.#cluster.sleep(random.between(0, MAX_DELAY_MS)).then(() => send(first));
+    let bytes: Uint8Array | undefined;
     while (counter.latest.ordinal < MAX_ATTEMPTS) {
       const attempt = counter.next();
-      if ((await send(attempt))?.kind === "written") {
-        // The response may get lost on its way from the node, which has made its promise all the same.
-        if (!random.fork("lost", attempt.ordinal).chance(0.2)) break;
+      const result = await send(attempt);
+      // The response may get lost on its way from the node, which has made its promise all the same.
+      if (result?.kind === "written" && random.fork("lost", attempt.ordinal).chance(0.2))
         await this.#cluster.sleep(random.between(0, MAX_DELAY_MS));
+      else {
+        if (result !== undefined && result.context.length > 0) bytes = result.context;
+        if (result?.kind === "written") break;
       }
       await this.#cluster.sleep(random.skewed(1, 300));
     }
     await delayed;
+    return bytes && { bytes, ids: [id], writer: write };
   }
 
   #call<T>(

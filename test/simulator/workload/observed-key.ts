@@ -11,7 +11,7 @@ import { recordLimits } from "../../../node/core/version/limits.ts";
 import { isEmptyVectorClock } from "../../../node/core/version/vector-clock.ts";
 import { decodeContextClock } from "../checkers/contexts.ts";
 import { checkDocument } from "../checkers/documents.ts";
-import { mergeAllReplicas, readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
+import { readDurableRecords, rowKeyFor } from "../checkers/durable-records.ts";
 import type { Allows } from "../checkers/excuses.ts";
 import {
   type Attempt,
@@ -99,7 +99,9 @@ export class ObservedKey {
   async get(node: DynamoNode, options: RequestOptions, onRead?: (read: Read) => void): Promise<ReadResult> {
     const startMs = this.#cluster.loop.nowMs;
     const countOwners = this.#watchOwners(this.#hostOf(node), options);
+    const checkLost = this.#cluster.lostKeys.onRequest(this.key);
     const result = await execute(node, { op: "get", ...bucketAndKey(this.key), requestId: "", options });
+    if (result.kind === "failed" && result.code === "key_lost") checkLost();
     if (result.kind === "failed") return result;
     // A node that admits to having asked too few owners is not excused by that.
     const owners = Math.max(result.ownersResponded, countOwners({ mayGiveUp: false }).read);
@@ -160,7 +162,9 @@ export class ObservedKey {
     const unsubscribe = host.onDeath(() => {
       write.attempts[index] = { ...cluster.spanOn([host.id], startMs), ...unknown };
     });
+    const checkLost = cluster.lostKeys.onRequest(this.key);
     const result: Result = await send();
+    if (result.kind === "failed" && result.code === "key_lost") checkLost();
     if (host.node !== node) return result as T;
     unsubscribe();
     const hasValues = this.#workload !== "documents" && write.kind !== "renewal";
@@ -197,7 +201,7 @@ export class ObservedKey {
   ): Promise<void> {
     const { verdicts, scenario } = this.#cluster;
     const { history, key } = this;
-    const final = await readFromAllOwners(this.#cluster, key, { skipsLost: hasOnlyFailedWrites(history) });
+    const final = await readFromAllOwners(this.#cluster, key);
     if (final === undefined) return;
     const read = this.#toRead(final.siblings, final.span, Infinity);
     this.#recordCauses();
@@ -343,27 +347,12 @@ export class ObservedKey {
 }
 
 /**
- * Whether a write may have been applied, but no client has been told of one or has read a value. A corrupt row cannot
- * show that, so such a key may be reported as lost.
- */
-export function hasOnlyFailedWrites({ writes, reads }: KeyHistory): boolean {
-  const mayBeApplied = writes.some(({ attempts }) => attempts.some(({ outcome }) => outcome === "unknown"));
-  return mayBeApplied && !writes.some(isAcknowledged) && reads.every(({ shown }) => shown.size === 0);
-}
-
-export function hasOnlyCorruptCopies({ exemptions, hosts }: Cluster, key: string): boolean {
-  return exemptions.wasCorrupted(key) && mergeAllReplicas(hosts, key) === undefined;
-}
-
-/**
- * A get that a healed cluster must serve. Resolves to undefined, and reports a violation, if it does not.
- * @param options `skipsLost` accepts `key_lost` for a key without an intact copy. The caller must know that
- * the loss is allowed, or is judged elsewhere.
+ * A get that a healed cluster must serve. Resolves to undefined if it does not, and reports a violation unless the key
+ * may be lost.
  */
 export async function readFromAllOwners(
   cluster: Cluster,
   key: string,
-  { skipsLost = false } = {},
 ): Promise<{ siblings: readonly VisibleSibling[]; span: Span } | undefined> {
   let reason = "";
   for (let attempt = 1; attempt <= FINAL_ATTEMPTS; attempt++) {
@@ -372,7 +361,7 @@ export async function readFromAllOwners(
     const options = { r, w: undefined, pr: r, pw: undefined, timeoutMs: FINAL_TIMEOUT_MS };
     const result = await execute(host.node!, { op: "get", ...bucketAndKey(key), requestId: "", options });
     if (result.kind === "read") return { siblings: result.siblings, span: spanOnAll(cluster, startMs) };
-    if (skipsLost && result.code === "key_lost" && hasOnlyCorruptCopies(cluster, key)) return undefined;
+    if (result.code === "key_lost" && cluster.lostKeys.mayBeLost(key)) return undefined;
     reason = result.message;
     await cluster.sleep(3_000);
   }
