@@ -814,8 +814,8 @@ spec:
                       type: array
                       description: >-
                         Sources that may connect to the client ports. Defaults to the cluster's namespace and those in
-                        access.grants, or to all sources if service.type is not ClusterIP or there are
-                        service.externalIPs. Same format as `from` in a NetworkPolicy.
+                        access.grants, or to all sources if service.type is not ClusterIP. Same format as `from` in a
+                        NetworkPolicy.
                       maxItems: 32
                       items:
                         type: object
@@ -1012,13 +1012,6 @@ spec:
                       maxLength: 253
                       description: As in a Service.
                     clusterIPs:
-                      type: array
-                      maxItems: 64
-                      x-kubernetes-list-type: atomic
-                      items:
-                        type: string
-                      description: As in a Service.
-                    externalIPs:
                       type: array
                       maxItems: 64
                       x-kubernetes-list-type: atomic

@@ -155,8 +155,7 @@ const OWN_NAMESPACE: V1NetworkPolicyPeer = { podSelector: {} };
  * Returns undefined for an exposed Service, whose traffic arrives from addresses that are not known here.
  */
 function defaultClients({ spec }: DynamoCluster): readonly V1NetworkPolicyPeer[] | undefined {
-  const { type, externalIPs } = spec.service as V1ServiceSpec;
-  if (type !== "ClusterIP" || (externalIPs ?? []).length > 0) return undefined;
+  if (spec.service.type !== "ClusterIP") return undefined;
   const granted = new Set(spec.access.grants?.flatMap((grant) => grant.namespaces));
   const namespaces = [...granted].map((namespace) => ({
     namespaceSelector: namespace === "*" ? {} : { matchLabels: { "kubernetes.io/metadata.name": namespace } },

@@ -232,7 +232,7 @@ export const networkSchema = {
     },
     clients: peers(
       "Sources that may connect to the client ports. Defaults to the cluster's namespace and those in " +
-        "access.grants, or to all sources if service.type is not ClusterIP or there are service.externalIPs.",
+        "access.grants, or to all sources if service.type is not ClusterIP.",
     ),
     metrics: peers(
       "Sources that may connect to the probe and metrics port. Defaults to the cluster's namespace and the " +

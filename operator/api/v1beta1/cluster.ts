@@ -271,7 +271,6 @@ const service = {
       allocateLoadBalancerNodePorts: "boolean",
       clusterIP: "string",
       clusterIPs: "strings",
-      externalIPs: "strings",
       externalTrafficPolicy: "string",
       healthCheckNodePort: "integer",
       internalTrafficPolicy: "string",

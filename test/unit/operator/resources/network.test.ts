@@ -57,13 +57,6 @@ describe("operator: the NetworkPolicy", () => {
     expect([exposed[8443], exposed[9080]]).to.deep.equal([undefined, ["own namespace", "prometheus"]]);
   });
 
-  it("counts a Service with external IP addresses as exposed, but not one with an empty list", () => {
-    const peers = (externalIPs: string[]) =>
-      allowedPeers({}, { service: { type: "ClusterIP", externalIPs } as never })[8443];
-    expect(peers(["192.0.2.1"])).to.equal(undefined);
-    expect(peers([])).to.deep.equal(allowedPeers()[8443]);
-  });
-
   it("restricts the ports that the spec configures and never locks out the cluster's own pods", () => {
     const clients = [{ podSelector: { matchLabels: { app: "checkout" } } }];
     expect(allowedPeers({ clients })[8443]).to.deep.equal(["checkout", "dynamokv demo"]);
