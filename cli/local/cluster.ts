@@ -194,6 +194,7 @@ async function assertPortsFree(nodes: readonly LocalNode[]): Promise<void> {
       ["clients", node.client],
       ["admin", node.admin],
       ["peers", node.peer],
+      ["Redis", node.redis],
     ] as const) {
       if (!(await isPortFree(address)))
         conflicts.push(`  ${address} (${node.name}, ${role}): ${portHolder(address)}`);
@@ -203,7 +204,7 @@ async function assertPortsFree(nodes: readonly LocalNode[]): Promise<void> {
   throw new Error(
     `nothing was started because these ports are in use:\n${conflicts.join("\n")}\n` +
       `Stop those processes (for a local cluster in another directory, run \`${localCommand("down")}\` there), ` +
-      `or use other ports:\n  ${CLI_COMMAND} local up --port-offset 100`,
+      `or create the cluster on other ports:\n  ${CLI_COMMAND} local up --port-offset 100`,
   );
 }
 
@@ -241,7 +242,10 @@ export function localStart(options: SingleNodeOptions): Promise<void> {
   return withDirectoryLock(directory, progress, async () => {
     const { node, cluster } = findNode(options);
     const [dead] = await clearStale([node]);
-    if (dead !== undefined) startMember(directory, node, cluster);
+    if (dead !== undefined) {
+      await assertPortsFree([node]);
+      startMember(directory, node, cluster);
+    }
     const admin = new AdminClient({ endpoint: `http://${node.admin}`, timeoutMs: scaled(1_000) });
     try {
       await new BoundedWait([node], progress).until(`for ${node.name} to become ready`, async () => {

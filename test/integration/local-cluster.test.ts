@@ -1,8 +1,9 @@
 import { existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
-import net from "node:net";
+import type net from "node:net";
 import path from "node:path";
 import { expect } from "chai";
 import type { LocalNode } from "../../cli/local/layout.ts";
+import { tryListen } from "../../cli/local/ports.ts";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminMembers } from "../../common/api/admin.ts";
 import { fetchAdmin } from "../support/api/fetch-admin.ts";
@@ -146,19 +147,34 @@ describe("local cluster of three nodes", () => {
 });
 
 describe("local cluster beside another server", () => {
-  it("reports a port that is already in use and starts nothing", async () => {
-    const harness = new LocalClusterHarness();
-    const [, second] = harness.nodes(3);
-    const [host, port] = second!.admin.split(":");
-    const otherServer = net.createServer();
-    await new Promise<void>((resolve) => otherServer.listen({ host, port: Number(port) }, resolve));
-    try {
-      const run = expectCode(await harness.up("--nodes", "3"), 1);
-      expect(run.err).to.include(`${second!.admin} (node-2, admin)`);
-      expect(existsSync(path.join(harness.directory, "node-1"))).to.equal(false);
-    } finally {
-      otherServer.close();
-      await harness.remove();
-    }
+  let harness: LocalClusterHarness;
+  const otherServers: net.Server[] = [];
+
+  async function occupy(address: string): Promise<void> {
+    otherServers.push((await tryListen(address))!);
+  }
+
+  beforeEach(() => void (harness = new LocalClusterHarness()));
+
+  afterEach(async () => {
+    for (const server of otherServers.splice(0)) server.close();
+    await harness.remove();
+  });
+
+  it("up reports every port that is already in use and starts nothing", async () => {
+    const { client, admin, peer, redis } = harness.nodes(3)[1]!;
+    const ports = Object.entries({ clients: client, admin, peers: peer, Redis: redis });
+    for (const [, address] of ports) await occupy(address);
+    const run = expectCode(await harness.up("--nodes", "3"), 1);
+    for (const [role, address] of ports) expect(run.err).to.include(`${address} (node-2, ${role})`);
+    expect(existsSync(path.join(harness.directory, "node-1"))).to.equal(false);
+  });
+
+  it("start reports a port that was taken while its node was stopped", async () => {
+    const { redis } = harness.nodes(1)[0]!;
+    expectCode(await harness.up("--nodes", "1"), 0);
+    expectCode(await harness.local("stop", "node-1"), 0);
+    await occupy(redis);
+    expect(expectCode(await harness.local("start", "node-1"), 1).err).to.include(`${redis} (node-1, Redis)`);
   });
 });
