@@ -97,7 +97,8 @@ function findProblem({ components }: OpenApiDocument): string | undefined {
   if (problems.length === 0) return undefined;
   return (
     `${problems.join("; ")}. The operator changes nothing until the CRDs of its version are installed: upgrade ` +
-    "the Helm release that has crds.install=true, or run `kubectl apply --server-side --force-conflicts -f crds/`"
+    "the Helm release that has crds.install=true, or if there is none, run " +
+    "`kubectl apply --server-side --force-conflicts -f crds/`"
   );
 }
 

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect } from "chai";
 import { loadAll } from "js-yaml";
 import { readBlocks, readReadmeBlocks } from "../support/shell-blocks.ts";
-import { helm, kubectl } from "../support/kubectl/kubectl.ts";
+import { helm, kubectl, run } from "../support/kubectl/kubectl.ts";
 import { until } from "../support/kubectl/until.ts";
 
 const RELEASE = ["dynamokv", "--namespace", "dynamokv"];
@@ -92,4 +92,21 @@ describe("kubernetes: the manifests", function () {
     await kubectl(["delete", "crd", "--all"]);
     await kubectl(["apply", "--server-side", "-f", "deploy/operator.yaml"]);
   });
+
+  if (process.env["HELM_VERSION"]?.startsWith("4.") === true)
+    it("moves from there to Helm as the guide says, upgrades, and moves back", async () => {
+      const image = (): Promise<string> =>
+        kubectl(["get", "deployments", "--namespace=dynamokv", "--output=jsonpath={..containers[0].image}"]);
+      const blocks = readBlocks("docs/how-to/install-in-kubernetes.md", "sh");
+      const move = blocks.find((block) => block.includes("--take-ownership"))!;
+      await run("sh", ["-c", `${move.trim()} --set image.tag=first`], { env: { IMAGE: "dynamokv" } });
+      expect(await image()).to.equal("dynamokv:first");
+
+      await install("charts/dynamokv", "--reset-then-reuse-values");
+      expect(await image()).to.equal("dynamokv:dev");
+
+      await helm(["uninstall", ...RELEASE]);
+      await kubectl(["apply", "--server-side", "--force-conflicts", "-f", "deploy/operator.yaml"]);
+      expect(await image()).to.equal("dynamokv:TAG");
+    });
 });
