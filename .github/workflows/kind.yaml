@@ -4,9 +4,8 @@ on:
   workflow_call:
     inputs:
       kubernetes:
-        description: A tag of the image kindest/node
+        description: A tag of the image kindest/node. Without one, kind uses the newest Kubernetes that it knows.
         type: string
-        required: true
       target:
         description: The arguments for make
         type: string
@@ -31,20 +30,22 @@ jobs:
           cache: npm
       - uses: helm/kind-action@v1
         with:
-          version: v0.30.0
+          version: v0.33.0
           install_only: true
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
         with:
           version: v3.19.0
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
       - if: inputs.target == 'test-release'
         run: sudo ./install.sh release
       - name: Start three hosts, and a registry that they know as localhost:5000
+        env:
+          TAG: ${{ inputs.kubernetes }}
         run: |
-          kind create cluster --image kindest/node:${{ inputs.kubernetes }} --wait 5m --config - <<END
+          kind create cluster ${TAG:+--image "kindest/node:$TAG"} --wait 5m --config - <<END
           apiVersion: kind.x-k8s.io/v1alpha4
           kind: Cluster
           nodes: [{ role: control-plane }, { role: worker }, { role: worker }, { role: worker }]

@@ -29,7 +29,7 @@ jobs:
           fetch-depth: 0
       # The checkout does not belong to the container's user.
       - run: git config --global --add safe.directory '*'
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
           micromamba-binary-path: /usr/local/bin/micromamba
