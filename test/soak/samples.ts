@@ -8,6 +8,7 @@ import { heapMibOf, residentMemoryOf } from "./memory.ts";
 export const MEASURES = {
   anonymousMib: "Resident memory without file pages (MiB)",
   heapMib: "Objects and buffers after a collection (MiB)",
+  cacheMib: "Read cache (MiB)",
   descriptors: "Open descriptors",
   rows: "Rows",
   diskMib: "Databases and their logs (MiB)",
@@ -29,20 +30,24 @@ export interface Series {
 
 const MIB = 1024 ** 2;
 
+/** Scrapes the node, and returns a function that looks up a metric without labels. */
+export async function readMetrics(node: FaultNode): Promise<(name: string) => number> {
+  const response = await fetch(`http://${node.admin}/metrics`, { headers: { connection: "close" } });
+  const text = await response.text();
+  return (name) => {
+    const match = new RegExp(`^${name} (\\S+)$`, "m").exec(text);
+    if (match === null) throw new Error(`${node.name} has no metric ${name}`);
+    return Number(match[1]);
+  };
+}
+
 /** Measures one node, except for `heapMib`, which is that of a node that collects its garbage. Rates are since the `previous` sample. */
 export async function takeSample(
   { measured, collecting }: Record<"measured" | "collecting", FaultNode>,
   { minute, calls }: Pick<Sample, "minute" | "calls">,
-  previous: Pick<Sample, "minute" | "calls" | "cpuSeconds"> = { minute: 0, calls: 0, cpuSeconds: 0 },
+  previous: Pick<Sample, "minute" | "calls" | "cpuSeconds">,
 ): Promise<Sample> {
-  const text = await (
-    await fetch(`http://${measured.admin}/metrics`, { headers: { connection: "close" } })
-  ).text();
-  const metric = (name: string): number => {
-    const match = new RegExp(`^${name} (\\S+)$`, "m").exec(text);
-    if (match === null) throw new Error(`${measured.name} has no metric ${name}`);
-    return Number(match[1]);
-  };
+  const metric = await readMetrics(measured);
   const files = ["data", "data_wal", "hint", "hint_wal"];
   const cpuSeconds = metric("process_cpu_seconds_total");
   return {
@@ -51,6 +56,7 @@ export async function takeSample(
     cpuSeconds,
     ...residentMemoryOf(measured),
     heapMib: heapMibOf(collecting),
+    cacheMib: metric("dynamokv_storage_read_cache_bytes") / MIB,
     descriptors: metric("process_open_fds"),
     rows: metric("dynamokv_storage_data_rows"),
     diskMib: files.reduce((sum, file) => sum + metric(`dynamokv_storage_${file}_bytes`), 0) / MIB,

@@ -1,21 +1,31 @@
-import { mkdirSync, writeFileSync } from "node:fs";
+import { once } from "node:events";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Redis } from "ioredis";
-import { format, resolveConfig } from "prettier";
 import { MemoryCgroup } from "../../bench/cgroup.ts";
 import { prepareCheckout } from "../../bench/cluster.ts";
 import { describeMachine, ROOT } from "../../bench/system.ts";
 import { DynamoClient } from "../../client/client.ts";
+import { MIN_MEMORY_BYTES } from "../../node/config/memory.ts";
 import { certificate } from "../support/certificates.ts";
 import { FaultCluster } from "../support/real/fault-cluster.ts";
 import type { FaultNode } from "../support/real/fault-node.ts";
 import { compileShim } from "../support/real/preloaded-library.ts";
 import { eventually } from "../support/until.ts";
 import { Churn, DEVICE_COUNT, DEVICES } from "./churn.ts";
+import { CATALOG_SIZE, fillActorEpochs, fillReadCaches } from "./fill.ts";
 import { probeEnvironment } from "./memory.ts";
-import { drawSeries, type Measure, MEASURES, type Sample, slopeOf, takeSample, toSeries } from "./samples.ts";
+import { beginLog, logSample, writeReport } from "./report.ts";
+import {
+  type Measure,
+  MEASURES,
+  readMetrics,
+  type Sample,
+  slopeOf,
+  takeSample,
+  toSeries,
+} from "./samples.ts";
 
 const MINUTES = Number(process.env["MINUTES"] ?? 20);
 if (!(MINUTES >= 20)) throw new Error("MINUTES must be at least 20, because the first half is a warm-up");
@@ -27,8 +37,7 @@ const SAMPLE_MS = 10_000;
 const CYCLE = { restarts: 4, backups: 8, backupIntervalMs: 10_000 };
 /** Lets the peers hand off their hints to a restarted node. */
 const SETTLE_MS = 5_000;
-/** The least that a node accepts. */
-const MEMORY_MIB = 384;
+const MEMORY_MIB = MIN_MEMORY_BYTES / 1024 ** 2;
 
 const SETTINGS = {
   // A larger scale would lengthen the grace period, so the timeouts are raised one by one.
@@ -40,18 +49,26 @@ const SETTINGS = {
   DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "5000",
 };
 
-/** The most that a measure may grow per hour. In a short run, V8 is still compiling, and a slope has few samples. */
+/**
+ * The most that a count may grow per hour. In a short run, a slope has few samples. The slopes of the memory are only
+ * reported, because V8 and malloc still grow in steps after an hour, and no bound can tell those from a leak.
+ */
 const MAX_SLOPES: Partial<Record<Measure, number>> = IS_FULL_RUN
-  ? { anonymousMib: 2, heapMib: 1, descriptors: 4, rows: 500 }
-  : { heapMib: 30, descriptors: 80, rows: 6_000 };
+  ? { descriptors: 4, rows: 500 }
+  : { descriptors: 80, rows: 6_000 };
 
 const { ca, certFile, keyFile } = certificate("first");
 /** The certificate is for this address. */
 const tlsAddress = ({ index }: FaultNode, basePort: number): string => `127.0.0.1:${basePort + index}`;
 const TLS_PORTS = { client: 8_440, admin: 9_440, redis: 6_440 };
 
+interface Connector {
+  readonly connectHttp: (...nodes: readonly FaultNode[]) => DynamoClient;
+  readonly connectRedis: (node: FaultNode) => Redis;
+}
+
 describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
-  this.timeout((MINUTES + 10) * MINUTE_MS);
+  this.timeout((MINUTES + 60) * MINUTE_MS);
   const cluster = new FaultCluster({ members: 3, unjoined: 0 });
   // Forced collections change the resident memory and the CPU time, so those are measured on another node.
   const [collecting, measured, restarted] = cluster.nodes as [FaultNode, FaultNode, FaultNode];
@@ -61,6 +78,7 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
   const backupErrors: string[] = [];
   const events = { backups: 0, restarts: 0 };
   const running = new AbortController();
+  const interruption = new AbortController();
   let churn: Churn;
 
   async function startCluster(): Promise<void> {
@@ -83,14 +101,18 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
     await eventually(() => cluster.command(["bucket", "set", DEVICES, "--changes", "2m"]));
   }
 
-  async function connect(): Promise<ConstructorParameters<typeof Churn>> {
+  async function addUser(): Promise<Connector> {
     const added = await cluster.command(["user", "add", "soak", "--write", "*", "--output", "json"]);
     const { password } = JSON.parse(added) as { password: string };
     const options = { ca: ca.toString(), user: "soak", password, timeoutMs: 30_000 };
-    const endpoints = cluster.nodes.map((node) => `https://${tlsAddress(node, TLS_PORTS.client)}`);
+    const connectHttp = (...nodes: readonly FaultNode[]): DynamoClient =>
+      new DynamoClient({
+        ...options,
+        endpoints: nodes.map((node) => `https://${tlsAddress(node, TLS_PORTS.client)}`),
+      });
     // Every node must have heard of the user and the feed.
-    for (const endpoint of endpoints) {
-      const client = new DynamoClient({ ...options, endpoints: [endpoint] });
+    for (const node of cluster.nodes) {
+      const client = connectHttp(node);
       await eventually(() => client.changes(DEVICES).next());
       client.close();
     }
@@ -103,14 +125,18 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
     };
     const connectRedis = (node: FaultNode): Redis =>
       new Redis(`rediss://${tlsAddress(node, TLS_PORTS.redis)}`, redisOptions);
-    return [
-      new DynamoClient({ ...options, endpoints }),
-      connectRedis(collecting),
-      (index) => [
-        new DynamoClient({ ...options, endpoints: [endpoints[index % 2]!] }),
-        connectRedis(cluster.nodes[index % 2]!),
-      ],
-    ];
+    return { connectHttp, connectRedis };
+  }
+
+  async function fillTables({ connectHttp }: Connector): Promise<void> {
+    console.log("Filling the nodes' bounded tables, which takes several minutes");
+    const startMs = performance.now();
+    const targets = [collecting, measured].map((node) => ({ node, client: connectHttp(node) }));
+    const other = connectHttp(restarted);
+    await fillActorEpochs(cluster, targets, other);
+    await fillReadCaches(targets, other);
+    for (const client of [other, ...targets.map((each) => each.client)]) client.close();
+    console.log(`Filled them in ${((performance.now() - startMs) / MINUTE_MS).toFixed(1)} minutes`);
   }
 
   async function backUp(): Promise<void> {
@@ -127,6 +153,7 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
       for (let i = 0; i < CYCLE.restarts && !running.signal.aborted; i++) {
         expect(restarted.isRunning, `${restarted.name} is running`).to.equal(true);
         await restarted.terminate(events.restarts++ % 2 === 0 ? "SIGTERM" : "SIGKILL");
+        interruption.signal.throwIfAborted();
         await restarted.start();
         await sleep(SETTLE_MS);
       }
@@ -135,52 +162,60 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
 
   async function sampleUntilEnd(): Promise<void> {
     const startMs = performance.now();
-    const { version } = await prepareCheckout();
-    const run = { date: new Date().toISOString().slice(0, 10), version, machine: describeMachine() };
+    const start = {
+      minute: 0,
+      calls: 0,
+      cpuSeconds: (await readMetrics(measured))("process_cpu_seconds_total"),
+    };
     for (let minute = 0; minute < MINUTES && !running.signal.aborted;) {
       await sleep(SAMPLE_MS);
       for (const node of [collecting, measured])
         expect(node.isRunning, `${node.name} is running`).to.equal(true);
       minute = (performance.now() - startMs) / MINUTE_MS;
       const now = { minute, calls: churn.calls };
-      const sample = await eventually(() => takeSample({ measured, collecting }, now, samples.at(-1)));
+      const sample = await eventually(() =>
+        takeSample({ measured, collecting }, now, samples.at(-1) ?? start),
+      );
       samples.push(sample);
-      // The files take too long to write for every sample, because this process is also the client.
-      if (samples.length % (MINUTE_MS / SAMPLE_MS) !== 0 && minute < MINUTES) continue;
+      logSample(results, { ...sample, totals: totals() });
+      if (samples.length % (MINUTE_MS / SAMPLE_MS) !== 0) continue;
       const figures = Object.keys(MEASURES).map((name) => `${name}=${sample[name as Measure].toFixed(1)}`);
       console.log(`minute ${minute.toFixed(0)}: ${figures.join(" ")}`);
-      await store(run, { isPublished: IS_FULL_RUN && minute >= MINUTES });
     }
     running.abort();
   }
 
-  /** A full run is published whether it passes or not. */
-  async function store(run: object, { isPublished }: { isPublished: boolean }): Promise<void> {
-    const series = toSeries(samples);
-    const json = JSON.stringify({
-      ...run,
-      nodeVersion: process.versions.node,
-      memoryLimitMib: MEMORY_MIB,
+  function totals(): Record<string, number> {
+    return {
       calls: churn.calls,
       // Half of the rounds go to the measured node, and each opens two.
       connections: churn.outcomes.get("connections")!.rounds,
       ...events,
-      ...series,
-    });
-    writeFileSync(path.join(results, "results.json"), json);
-    writeFileSync(path.join(results, "chart.svg"), drawSeries(series));
-    if (!isPublished) return;
-    const filepath = path.join(import.meta.dirname, "results.json");
-    writeFileSync(filepath, await format(json, { ...(await resolveConfig(filepath)), filepath }));
-    writeFileSync(path.join(ROOT, "docs/pictures/soak.svg"), drawSeries(series));
+      wrongResults: churn.violations.length,
+      failedRounds: [...churn.outcomes.values()].reduce((sum, { errors }) => sum + errors.length, 0),
+      failedBackups: backupErrors.length,
+    };
   }
 
-  before(async () => {
-    mkdirSync(results, { recursive: true });
-    console.log(`The samples and their chart are in ${results}`);
+  async function run(): Promise<void> {
+    beginLog(results, {
+      date: new Date().toISOString().slice(0, 10),
+      version: (await prepareCheckout()).version,
+      machine: describeMachine(),
+      nodeVersion: process.versions.node,
+      memoryLimitMib: MEMORY_MIB,
+      plannedMinutes: MINUTES,
+    });
+    console.log(`For a report at any time, run: node test/soak/report.ts ${path.relative("", results)}`);
     await startCluster();
-    const [client, redis, connectAgain] = await connect();
-    churn = new Churn(client, redis, connectAgain);
+    const connector = await addUser();
+    await fillTables(connector);
+    const { connectHttp, connectRedis } = connector;
+    const [client, redis] = [connectHttp(...cluster.nodes), connectRedis(collecting)];
+    churn = new Churn(client, redis, (index) => {
+      const node = cluster.nodes[index % 2]!;
+      return [connectHttp(node), connectRedis(node)];
+    });
     try {
       await Promise.all([churn.run(running.signal), backUpAndRestart(), sampleUntilEnd()]);
     } finally {
@@ -188,18 +223,26 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
       client.close();
       redis.disconnect();
     }
-    const series = toSeries(samples);
-    for (const [title, values] of Object.entries(series.values))
-      console.log(
-        `${title}: ${values.at(-1)} at the end, slope ${slopeOf(series, title).toFixed(1)} per hour`,
-      );
+  }
+
+  before(async () => {
+    // A signal fails this hook instead of ending the process, so that the nodes and their cgroups are removed.
+    for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"])
+      process.on(signal, () => interruption.abort(new Error(`the run was interrupted by ${signal}`)));
+    await Promise.race([run(), once(interruption.signal, "abort")]);
+    interruption.signal.throwIfAborted();
   });
 
   after(async () => {
+    running.abort();
     const keepFiles = this.tests.some(({ state }) => state !== "passed");
     if (keepFiles) console.log(`The nodes' logs and data are in ${cluster.directory}`);
     await cluster.remove({ keepFiles });
     for (const { cgroup } of cluster.nodes) cgroup?.remove();
+    const last = samples.at(-1);
+    if (last === undefined) return;
+    // A full run is published whether it passes or not.
+    console.log(await writeReport(results, { publish: IS_FULL_RUN && last.minute >= MINUTES }));
   });
 
   it("give no wrong result, and serve 98 % of each client's rounds", () => {
@@ -213,7 +256,7 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
   it("complete every backup", async () => {
     expect(backupErrors).to.deep.equal([]);
     const verified = await cluster.command(["backup", "verify", "--from", backups, "--output", "json"]);
-    expect((JSON.parse(verified) as { keys: number }).keys).to.be.above(DEVICE_COUNT / 2);
+    expect((JSON.parse(verified) as { keys: number }).keys).to.be.above(CATALOG_SIZE + DEVICE_COUNT / 2);
   });
 
   it("account for the memory of their storage threads and of SQLite", () => {
