@@ -34,7 +34,7 @@ install_node() {
   PATH=$PWD/tools/node/node_modules/.bin:$PATH
   if has_recent_node; then return; fi
   echo "fetching Node.js 24 into tools/node, for make and ./dynamokv (your Node.js $(node --version) stays as it is)"
-  (cd tools/node && npm ci --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error >/dev/null)
+  (cd tools/node && npm ci --include=optional --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error >/dev/null)
   hash -r
   has_recent_node || fail "could not fetch Node.js for $(uname -sm). Install Node.js 24 from https://nodejs.org"
 }
@@ -50,7 +50,8 @@ namespaces() {
   [ -e /usr/include/stdio.h ] || debian="$debian libc6-dev"
 }
 
-go_toolchain() { has go || conda="$conda go>=1.26"; }
+# The package `go` would need conda's own C compiler.
+go_toolchain() { has go || conda="$conda go-nocgo>=1.26"; }
 
 python() { python3 -c 'import ensurepip, pip' 2>/dev/null || debian="$debian python3-venv python3-pip"; }
 
@@ -146,6 +147,7 @@ $apt update
 [ -z "$debian" ] || $apt install -y --no-install-recommends $debian >/dev/null
 for spec in $conda; do
   name=${spec%%[>=]*}
+  name=${name%-nocgo}
   has micromamba || fail "install $spec, or micromamba (https://mamba.readthedocs.io) and run this again"
   micromamba create -y -q -p "/opt/$name" -c conda-forge "$spec" >/dev/null
   ln -sf "/opt/$name/bin/$name" "/usr/local/bin/$name"

@@ -53,7 +53,7 @@ helm package charts/dynamokv >/dev/null
 mv "dynamokv-$version.tgz" "$out/dynamokv-chart-$version.tgz"
 
 step "building the npm packages and the Python wheel"
-npm ci --ignore-scripts --no-audit --no-fund --loglevel=error >/dev/null
+npm ci --include=dev --include=optional --include=peer --ignore-scripts --no-audit --no-fund --loglevel=error >/dev/null
 npm run --silent compile
 find dist \( -name '*.map' -o -name '*.d.ts' -o -name '*.tsbuildinfo' \) -delete
 # The CLI is the repository's package, including the node, so that `npx dynamokv-cli dev` can run a cluster.
@@ -63,7 +63,7 @@ cp cli/README.md README.md
 for package in . ./client; do
   # npm accepts provenance only from the repository that the package names.
   [ -z "${SOURCE_URL:-}" ] || npm pkg set --prefix $package repository.type=git "repository.url=git+$SOURCE_URL.git"
-  npm pack --loglevel=error --pack-destination "$out" $package >/dev/null
+  npm pack --ignore-scripts=false --loglevel=error --pack-destination "$out" $package >/dev/null
 done
 cp LICENSE client/python/
 # PyPI does not resolve relative links.

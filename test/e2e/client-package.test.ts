@@ -44,7 +44,7 @@ describe("the dynamokv npm package", function () {
     writeFileSync(path.join(shop, "package.json"), `{ "type": "module" }`);
     const pack = ["pack", "--loglevel=error", "--pack-destination", scratch];
     await Promise.all([
-      run("npm", [...pack, "./client"], { cwd: ROOT }),
+      run("npm", [...pack, "--ignore-scripts=false", "./client"], { cwd: ROOT }),
       run("npm", [...pack, "--ignore-scripts", "./node_modules/undici"], { cwd: ROOT }),
     ]);
     const packages = readdirSync(scratch).filter((name) => name.endsWith(".tgz"));

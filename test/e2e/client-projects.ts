@@ -60,7 +60,7 @@ describe("the packed clients in a new project, with the default settings of comm
 
     before(() => {
       write("package.json", `{ "scripts": { "test": "jest jest.test" } }`);
-      shell(`(cd "$ROOT" && npm pack ./client --pack-destination "$OLDPWD")
+      shell(`(cd "$ROOT" && npm pack --ignore-scripts=false ./client --pack-destination "$OLDPWD")
         npm install --ignore-scripts --no-audit ./dynamokv-*.tgz jest@30.5.2 vitest@5.1.2 typescript@5.9.3`);
     });
 

@@ -24,6 +24,6 @@ rm -rf "$target"
 mkdir -p "$target"
 git archive "$commit" | tar -x -C "$target"
 cd "$target"
-npm ci --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error
+npm ci --include=dev --include=optional --include=peer --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error
 npm run --silent compile
 echo "$commit" >commit

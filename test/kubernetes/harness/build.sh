@@ -53,7 +53,7 @@ build_node_image() {
     debootstrap --variant=minbase bookworm root >debootstrap.log
     tar -C root --exclude=./var/cache/apt --exclude=./usr/share/doc -cf root.tar .
     cp "$PROJECT"/tools/node/package*.json .
-    npm ci --silent --ignore-scripts >/dev/null
+    npm ci --include=optional --silent --ignore-scripts >/dev/null
     mv "node_modules/node-linux-$cpu" node
     cp -rL "$(dirname "$(dirname "$(readlink -f "$(command -v npm)")")")" npm
     cat >Dockerfile <<'END'
