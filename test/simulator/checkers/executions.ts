@@ -214,9 +214,9 @@ export class ExecutionChecker {
     if (rank === undefined || cluster.registry.mayShortenContexts(key)) return undefined;
     const { era, ms } = latest?.rank ?? NO_RANK;
     const dateMs = Math.max(firstSentMs, ms + 1);
-    // A write also ranks above what nodes have removed of any key, and above the time of a sweep (version/rank.ts).
-    const hasFloor = cluster.collectedMs.size > 0 || cluster.clusterTime.hasAnyClockJumped;
-    const isAboveRemoved = hasFloor && (rank.era > era || rank.ms > dateMs);
+    // A write also ranks above what nodes have removed of any key (version/rank.ts). With right clocks, that is older
+    // than any stamp that they accept.
+    const isAboveRemoved = cluster.clusterTime.hasAnyClockJumped && (rank.era > era || rank.ms > dateMs);
     return isAboveRemoved ? `${rank.era} ${rank.ms}` : `${era} ${dateMs}`;
   }
 
