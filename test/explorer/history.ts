@@ -1,4 +1,4 @@
-import { type OperationName, operationOf, type Workload } from "./workloads.ts";
+import { isConditional, type OperationName, operationOf, type Workload } from "./workloads.ts";
 
 /**
  * What a history is, and the enumeration of all that have a given length. A history has one key and at most one fault,
@@ -167,7 +167,7 @@ function nextSteps(history: History, workload: Workload, fault: Fault, left: num
     if (spare >= (retried.length > 0 ? 1 : 3)) steps.push(...create(1).map((each) => firstRun(each, atMs)));
     const attempts = workload.extra === "third attempt" && retried.length === 0 ? 3 : 2;
     // A renewal has no ID. Conditional requests need a majority, so their attempts always find each other.
-    const isRetriable = ({ op }: Request): boolean => op !== "renew" && !(isApart && op === "swap");
+    const isRetriable = (each: Request): boolean => each.op !== "renew" && !(isApart && isConditional(each));
     for (const request of spare >= 2 && retried.length < 2 ? create(attempts).filter(isRetriable) : []) {
       steps.push(firstRun(request, atMs), { ...firstRun(request, atMs), attempt: 2 });
       if (spare >= 3) steps.push({ kind: "send", atMs, request, side: WEST });
@@ -200,7 +200,7 @@ function isDistinct(history: History, step: Extract<Step, { request: Request }>,
   // Two attempts on one side find each other, and only one side has the majority for a condition.
   const isBeside = (other: Run): boolean => other.request === request && other.side === side;
   if (request.attempts === 2 && runs.some(isBeside)) return false;
-  if (request.op === "swap" && runs.some((other) => other.request.op === "swap" && other.side !== side))
+  if (isConditional(request) && runs.some((other) => isConditional(other.request) && other.side !== side))
     return false;
   // The sides of a network partition are alike, so West begins.
   if (fault === "partition") return side === WEST || runs.length > 0;
@@ -232,12 +232,15 @@ function newRequests(
   return requests.flatMap((each) => [each, ...CLOCK_ERRORS_MS.map((clockMs) => ({ ...each, clockMs }))]);
 }
 
-/** The longest histories are followed only by one kind of update, or by a put with the context of a retry. */
+/** The longest histories are followed only by one kind of update, or by a put with `none` or with the context of a retry. */
 function probesOf(history: History, { bucket, operations }: Workload, left: number): Run[] {
   const isDocument = bucket === "values.doc";
-  const all = isDocument ? operations : [...new Set([...operations, "save" as const])];
+  const puts: OperationName[] = isDocument ? [] : bucket === "values" ? ["save", "insert"] : ["save"];
+  const all = [...new Set([...operations, ...puts])];
   const isAlwaysTried = ({ op, source }: Request): boolean =>
-    isDocument ? op === operations[2] : source !== undefined && source.afterAttempt === undefined;
+    isDocument
+      ? op === operations[2]
+      : op === "insert" || (source !== undefined && source.afterAttempt === undefined);
   return newRequests(history, { operations: all }, 1, true)
     .filter((request) => left > 0 || isAlwaysTried(request))
     .map((request) => firstRun(request, timeAfter(history)));

@@ -19,28 +19,18 @@ promise as a scenario. See docs/contributing/testing.md.
   --output json      print one JSON object for each workload and fault
 `;
 
-const { values: options } = parseArgs({
-  options: {
-    steps: { type: "string", default: "4" },
-    workloads: { type: "string", default: Object.keys(BASIC_WORKLOADS).join() },
-    faults: { type: "string", default: FAULTS.join() },
-    examples: { type: "boolean" },
-    write: { type: "boolean" },
-    output: { type: "string" },
-    help: { type: "boolean" },
-  },
-});
+const options = parseOptions();
 const steps = Number(options.steps);
 const workloads = options.workloads === "all" ? Object.keys(WORKLOADS) : options.workloads.split(",");
 const faults = options.faults.split(",") as Fault[];
-const isValid =
-  Number.isInteger(steps) &&
-  workloads.every((each) => each in WORKLOADS) &&
-  faults.every((each) => FAULTS.includes(each));
-if (options.help === true || !isValid) {
+if (options.help === true) {
   process.stdout.write(USAGE);
-  process.exit(isValid ? 0 : 2);
+  process.exit(0);
 }
+if (!Number.isInteger(steps) || steps < 2)
+  refuse(`--steps must be an integer of at least 2, not ${options.steps}`);
+for (const each of workloads) if (!(each in WORKLOADS)) refuse(`unknown workload: ${each}`);
+for (const each of faults) if (!FAULTS.includes(each)) refuse(`unknown fault: ${each}`);
 
 for (const workload of workloads) {
   for (const fault of faults) {
@@ -49,12 +39,13 @@ for (const workload of workloads) {
     let change: string | undefined;
     if (WORKLOADS[workload]!.bucket === "values.doc") {
       const recorded = readCounts();
+      const isRecorded = steps === 4 || (steps === 5 && workload in BASIC_WORKLOADS);
       const sorted = Object.entries({ ...recorded, [name]: counts }).sort(([a], [b]) =>
         a.localeCompare(b, "en"),
       );
       if (options.write === true)
         writeFileSync(COUNTS_FILE, `${JSON.stringify(Object.fromEntries(sorted), undefined, 2)}\n`);
-      else if (name in recorded && !isDeepStrictEqual(counts, recorded[name]))
+      else if (isRecorded && !isDeepStrictEqual(counts, recorded[name]))
         change = `The recorded counts are ${JSON.stringify(recorded[name])}. If the change is intended, use --write.`;
     }
     const summary = VERDICTS.flatMap((verdict) => (verdict in counts ? `${counts[verdict]} ${verdict}` : []));
@@ -83,4 +74,27 @@ function report(
   if (options.output === "json") return console.log(JSON.stringify({ name, ...fields, failure, examples }));
   console.log(`${failure === undefined ? "ok    " : "FAILED"} ${name.padEnd(38)} ${summary}`);
   for (const text of [...examples, ...(failure === undefined ? [] : [failure])]) console.log(`\n${text}\n`);
+}
+
+function parseOptions() {
+  try {
+    return parseArgs({
+      options: {
+        steps: { type: "string", default: "4" },
+        workloads: { type: "string", default: Object.keys(BASIC_WORKLOADS).join() },
+        faults: { type: "string", default: FAULTS.join() },
+        examples: { type: "boolean" },
+        write: { type: "boolean" },
+        output: { type: "string" },
+        help: { type: "boolean" },
+      },
+    }).values;
+  } catch (error) {
+    return refuse((error as Error).message);
+  }
+}
+
+function refuse(message: string): never {
+  process.stderr.write(`${message}\n\n${USAGE}`);
+  process.exit(2);
 }

@@ -19,7 +19,7 @@ import {
   WEST,
 } from "./history.ts";
 import { contextOf, type Observation, type Player, type Values } from "./play.ts";
-import { operationOf, TTL_MS, valueOf } from "./workloads.ts";
+import { isConditional, operationOf, TTL_MS, valueOf } from "./workloads.ts";
 
 /**
  * Judges a history with retries by what its clients have seen. It knows nothing of how retries are recognized. It plays
@@ -45,7 +45,7 @@ import { operationOf, TTL_MS, valueOf } from "./workloads.ts";
  * For a write after the fault:
  *
  * - "sound": it has the same effect as on a new key with the value that a get shows. If it has an older context, it removes
- *   no value that its client cannot know, and undoes no later delete.
+ *   no value that its client cannot know, brings none back, and undoes no later delete.
  * - "unsound": otherwise.
  */
 export const VERDICTS = [
@@ -67,7 +67,7 @@ export async function judge(player: Player, { history, probe }: Candidate): Prom
   if (probe !== undefined) return (await isSound(player, history, probe)) ? "sound" : "unsound";
   const seen = await player.play(history);
   if (player.bucket === "values.doc" && hasCountedTwice(history, seen)) return "countedTwice";
-  if (player.bucket !== "values.doc" && isLaterWriteUndone(history, seen)) return "undone";
+  if (player.bucket !== "values.doc" && isLaterWriteUndone(player, history, seen)) return "undone";
   const results = summarize(seen);
   const matches = (reference: Observation): boolean => summarize(reference) === results;
   if (await isExplained(player, history, "once", matches)) return "once";
@@ -166,21 +166,27 @@ function hasCountedTwice(history: History, { steps }: Observation): boolean {
   return steps.some(({ values }) => !sums.includes(Number(/"n":(-?\d+)/.exec(values.join())?.[1] ?? 0)));
 }
 
-/** Whether East has ended with a write that began after all retries, and shows something else once the node is back. */
-function isLaterWriteUndone(history: History, { steps }: Observation): boolean {
+/** Whether East has ended with a write that began after all retries, and that is undone once the node is back. */
+function isLaterWriteUndone({ bucket }: Player, history: History, { steps }: Observation): boolean {
   if (faultOf(history) !== "node") return false;
   const last = runsOf(duringFault(history)).findLast(({ side }) => side === EAST);
   if (last === undefined || last.request.attempts > 1 || last.request.op === "renew") return false;
   const [index, healed] = [history.indexOf(last), history.findIndex(({ kind }) => kind === "heal")];
   const rest = history.slice(index + 1);
   if (runsOf(rest).some(isAcknowledged) || rest.some(({ kind }) => kind === "wait")) return false;
-  return steps[index]!.values.join() !== steps[healed]!.values.join();
+  // A sibling may still go, if the node knows that a client has replaced it.
+  const [before, after] = [steps[index]!.values, steps[healed]!.values];
+  const written = valueOf(bucket, last.request.name);
+  return (
+    after.some((value) => !before.includes(value)) || (before.includes(written) && !after.includes(written))
+  );
 }
 
 /** Whether the history is explained if the puts that have got no context from a conditional put send `none`. */
 async function hasExtraSibling(player: Player, history: History, seen: Observation): Promise<boolean> {
   const lacksContext = ({ source }: Request): boolean =>
-    source?.of.op === "swap" &&
+    source !== undefined &&
+    isConditional(source.of) &&
     source.afterAttempt === undefined &&
     contextOf(seen.responses.get(source.of)!).length === 0;
   const inserts = withRequests(history, (request) =>
@@ -242,7 +248,7 @@ async function isStaleInFault(player: Player, history: History, seen: Observatio
   return (
     ((await isExplained(player, history, "once", matchesAfter)) ||
       (await isExplained(player, history, "twice", matchesAfter))) &&
-    (await isExplained(player, history, "twice", matchesDuring, ({ op }) => op !== "swap"))
+    (await isExplained(player, history, "twice", matchesDuring, (request) => !isConditional(request)))
   );
 }
 
@@ -263,18 +269,19 @@ async function isSound(player: Player, history: History, probe: Run): Promise<bo
   const known = visible.map((run) => valueOf(player.bucket, run.request.name));
   const saved = valueOf(player.bucket, request.name);
   if (player.bucket === "values")
-    return [...before.filter((value) => !known.includes(value)), saved].every((value) =>
-      after.includes(value),
+    return (
+      [...before.filter((value) => !known.includes(value)), saved].every((value) => after.includes(value)) &&
+      after.every((value) => value === saved || before.includes(value))
     );
-  const deletes = runsOf(history).filter((run) => run.request.op === "delete");
+  const deletes = runsOf(history).filter((run) => operationOf(run.request).method === "delete");
   if (after.join() !== saved) return deletes.length > 0 && after.join() === before.join();
   const sentMs = (run: Run): number =>
     history.find((step) => "request" in step && step.request === run.request)!.atMs;
   const stampOf = (run: Run): number => sentMs(run) + (run.request.clockMs ?? 0);
-  // A delete is later than the context only if the clocks agree with that, also those of the writes that the context covers.
+  // A conditional delete ends only what it has read. Any other is later than the context only if the clocks agree with that, also those of the writes that the context covers.
   const contextMs = Math.max(source!.atMs, ...visible.map(stampOf));
   const isLater = (run: Run): boolean => sentMs(run) > source!.atMs && stampOf(run) > contextMs;
-  return known.includes(before.join()) || !deletes.some(isLater);
+  return known.includes(before.join()) || !deletes.some((run) => !isConditional(run.request) && isLater(run));
 }
 
 /** The run after which a context was read. That of a retry which has found other runs covers nothing after the last of them. */

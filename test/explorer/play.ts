@@ -170,12 +170,12 @@ export class Player {
       };
       if (method === "renew") return coordinator.renew({ ...fields, ttlMs: RENEWED_TTL_MS });
       if (method === "update") return coordinator.update({ ...fields, operations: [update!(name)] });
-      if (method === "delete") return coordinator.delete(fields);
+      const etags =
+        sends === "etag" && read?.kind === "read" ? [entityTag(read.siblings, simulatedHash)] : undefined;
+      const write = { ...fields, ...(etags && { precondition: { kind: "matches" as const, etags } }) };
+      if (method === "delete") return coordinator.delete(write);
       const value = encodeUtf8(body ?? valueOf(this.bucket, name));
-      const put = { ...fields, value, contentType: "application/json" };
-      if (sends !== "etag" || read?.kind !== "read") return coordinator.put(put);
-      const etags = [entityTag(read.siblings, simulatedHash)];
-      return coordinator.put({ ...put, precondition: { kind: "matches", etags } });
+      return coordinator.put({ ...write, value, contentType: "application/json" });
     });
   }
 }

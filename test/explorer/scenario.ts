@@ -10,19 +10,19 @@ import {
   WEST,
 } from "./history.ts";
 import { contextOf, type Observation, type Player, type Values } from "./play.ts";
-import { MAX_AGE_MS, operationOf, RENEWED_TTL_MS, TTL_MS, valueOf } from "./workloads.ts";
+import { isConditional, MAX_AGE_MS, operationOf, RENEWED_TTL_MS, TTL_MS, valueOf } from "./workloads.ts";
 
 /** Writes a history in the format of test/scenarios (docs/contributing/testing.md). It expects what the explorer has seen. */
 export async function toScenario(player: Player, history: History, title: string): Promise<string> {
   const seen = await player.play(history);
   const [fault, apart] = [faultOf(history), duringFault(history)];
   // A and B are a majority of the owners, which a condition needs.
-  const majority = runsOf(apart).find(({ request }) => request.op === "swap")?.side ?? WEST;
+  const majority = runsOf(apart).find(({ request }) => isConditional(request))?.side ?? WEST;
   const lines = [`# ${title}`, `bucket ${player.bucket}`];
   for (const [i, step] of history.entries()) {
     const { values, result } = seen.steps[i]!;
     if (step.kind === "split") lines.push(fault === "node" ? "drop A" : "partition C D");
-    if (step.kind === "wait") lines.push(`skip ${WAIT_MS / 1_000}s`);
+    if (step.kind === "wait") lines.push(`wait ${WAIT_MS / 1_000}s`);
     if (step.kind === "heal") lines.push("heal");
     const isApart = apart.includes(step);
     if ("request" in step) {
@@ -30,7 +30,10 @@ export async function toScenario(player: Player, history: History, title: string
       const node = !isApart ? "A" : fault === "node" ? "AB"[side] : side === majority ? "A" : "C";
       // A side with one owner reads only that.
       const isAlone = isApart && (fault === "node" ? side === WEST : side !== majority);
-      const quorum = !isApart ? " pw=3" : !isAlone ? "" : fault === "node" ? " r=1 timeout_ms=400" : " r=1";
+      // After a wait, a node knows that it is cut off, and would refuse a write that needs another node.
+      const hasNoticed = apart.some(({ kind, atMs }) => kind === "wait" && atMs < step.atMs);
+      const cutOff = hasNoticed ? " r=1 w=1" : " r=1 timeout_ms=400";
+      const quorum = !isApart ? " pw=3" : !isAlone ? "" : fault === "node" ? cutOff : " r=1";
       const get = (name: string, found: Values) =>
         `${node} ${name}#1 get${isAlone ? " r=1" : ""} -> ${format(found)}`;
       const isFirst = history.find((each) => "request" in each && each.request === request) === step;
@@ -40,8 +43,8 @@ export async function toScenario(player: Player, history: History, title: string
         lines.push(get(`before_${request.name}`, before));
       }
       if (step.kind === "run") {
-        const error = result?.kind === "failed" ? ` -> ${result.code}` : "";
-        const options = request.op === "swap" ? "" : quorum;
+        const error = result?.kind === "failed" && !quorum.endsWith("w=1") ? ` -> ${result.code}` : "";
+        const options = isConditional(request) ? "" : quorum;
         lines.push(`${node} ${formatRun(player, history, step, seen)}${options}${error}`);
         const isSource = ({ request: { source } }: Run) =>
           source?.of === request && source.afterAttempt === step.attempt;
@@ -53,7 +56,7 @@ export async function toScenario(player: Player, history: History, title: string
       lines.push(`get -> ${format(values)}`);
   }
   if (runsOf(history).some(({ request }) => operationOf(request).expires))
-    lines.push(`skip ${WAIT_MS / 1_000}s`, `get -> ${format(seen.reads.at(-1)!)}`);
+    lines.push(`wait ${WAIT_MS / 1_000}s`, `get -> ${format(seen.reads.at(-1)!)}`);
   return lines.join("\n");
 }
 

@@ -34,6 +34,7 @@ export const OPERATIONS = {
   discard: { method: "delete", sends: "context" },
   insert: { method: "put", sends: "none" },
   swap: { method: "put", sends: "etag" },
+  release: { method: "delete", sends: "etag" },
   renew: { method: "renew" },
   set: update((name) => set(["o", "x"], name)),
   setWithTtl: { ...update((name) => set(["o", "x"], name)), expires: true },
@@ -52,6 +53,10 @@ export type OperationName = keyof typeof OPERATIONS;
 
 export function operationOf({ op }: { readonly op: OperationName }): Operation {
   return OPERATIONS[op];
+}
+
+export function isConditional(request: { readonly op: OperationName }): boolean {
+  return operationOf(request).sends === "etag";
 }
 
 export const TTL_MS = 15_000;
@@ -114,6 +119,8 @@ export const WIDER_WORKLOADS: Readonly<Record<string, Workload>> = {
   "lww-third": { ...BASIC.lww, extra: "third attempt" },
   "document-third": { ...BASIC.document, extra: "third attempt" },
   "counter-third": { ...BASIC.counter, extra: "third attempt" },
+  "plain-insert": { bucket: "values", operations: ["put", "delete", "discard", "insert", "release"] },
+  "lww-release": { bucket: "values.lww", operations: ["put", "save", "swap", "release"] },
   take: { bucket: "values.doc", operations: ["delete", "increment", "take", "takeAll"] },
 };
 

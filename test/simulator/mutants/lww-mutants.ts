@@ -103,8 +103,8 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/last-write-wins.ts",
-        search: "Math.max(newestMs, nowMs - MAX_CLOCK_SKEW_MS)",
-        replace: "newestMs",
+        search: "Math.max(found.newestMs, nowMs - MAX_CLOCK_SKEW_MS)",
+        replace: "found.newestMs",
       },
     ],
   },
@@ -135,8 +135,20 @@ export const LWW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/version/last-write-wins.ts",
-        search: " && originOf(each) >= deletedMs",
+        search: " && originOf(each) > deletedMs",
         replace: "",
+      },
+    ],
+  },
+  {
+    name: "conditional_delete_forgotten",
+    breaks: "after a new put, a put with a context from before a conditional delete wins again",
+    scenario: "retries.txt",
+    edits: [
+      {
+        file: "node/core/version/last-write-wins.ts",
+        search: "originOf(each) > deletedMs",
+        replace: "originOf(each) >= deletedMs",
       },
     ],
   },

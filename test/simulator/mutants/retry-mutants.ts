@@ -30,6 +30,12 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "tombstone_of_equal_rank_dropped",
+    breaks: "a write drops the tombstone of one run, and so reveals the other run",
+    script: EXPLORE_VALUES,
+    edits: [{ file: RECORD, search: "order === 0 && each.replacedRank !== undefined", replace: "false" }],
+  },
+  {
     name: "later_write_not_stored_first",
     breaks:
       "a node that is cut off dates a first attempt after a write that only it has, and so undoes later writes",
