@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=dist/previous-release
 # Takes the place of a release until there is a tag.
-pinned=d419399c0fcb54de71d3e45304bcb3382d24c398
+pinned=5b9c84d0f8eaa79ee4ed19dae07a93400cc492d6
 
 # Prefers the previous minor version, which differs more than an earlier patch version.
 minor=$(node -p 'require("./package.json").version.replace(/\d+$/, "")')
