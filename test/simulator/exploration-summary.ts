@@ -33,6 +33,8 @@ export interface ExplorationSummary {
   readonly violated: readonly number[];
   readonly marksNeverHit: readonly Mark[];
   readonly pairsNeverCombined: readonly Pair[];
+  /** How many keys needed each excuse, and how many forged histories were caught. */
+  readonly verdicts: VerdictCounts;
 }
 
 export function summarize(
@@ -52,6 +54,7 @@ export function summarize(
     violated: result.failed.map(({ seed }) => seed).toSorted((a, b) => a - b),
     marksNeverHit: missingMarks(result, [...REQUIRED_MARKS, ...RARE_MARKS]),
     pairsNeverCombined: ALL_PAIRS.filter((pair) => result.pairs[pair] === undefined),
+    verdicts: result.verdicts,
   };
 }
 
