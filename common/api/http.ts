@@ -40,6 +40,12 @@ export const ATTEMPT_HEADER = "X-Dynamo-Attempt";
  */
 export const FIRST_SENT_HEADER = "X-Dynamo-First-Sent-Ms";
 
+/**
+ * Marks a request that a client has sent to an address from its routing table, and has the table's `clusterId`. A node
+ * refuses the request with 421 unless it belongs to that cluster and is ready.
+ */
+export const CLUSTER_HEADER = "X-Dynamo-Cluster";
+
 /** Cluster time in Unix milliseconds, with which a client corrects its clock for FIRST_SENT_HEADER. */
 export const TIME_HEADER = "X-Dynamo-Time-Ms";
 

@@ -127,6 +127,7 @@ export class HttpHarness {
       changes: undefined as never,
       authenticator: this.authenticator,
       routingTable: () => this.routingTable && JSON.stringify(this.routingTable),
+      readyClusterId: () => (this.isWithdrawn ? undefined : RING.clusterId),
       isWithdrawn: () => this.isWithdrawn,
       limits: this.limits,
       observer,
