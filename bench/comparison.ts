@@ -24,7 +24,7 @@ const FIXED_LOAD = 0.3;
 /** Keeps a system that hardly responds from holding up the run. */
 const MAX_WARMUP_SECONDS_PER_NODE = 20;
 
-/** Per system, whatever its size. */
+/** Per system, unless the plan has another number. */
 export const REQUESTS_IN_FLIGHT = 66;
 /** Per node. Enough that a request at the fixed rate does not wait for a connection. */
 const OPEN_LOOP_CONNECTIONS = 1_024;
@@ -40,6 +40,8 @@ export interface Plan {
   readonly rounds: number;
   /** The length of a round. */
   readonly seconds: number;
+  /** Replaces REQUESTS_IN_FLIGHT. */
+  readonly requestsInFlight?: number;
   /** Replaces the size of the workloads' values. */
   readonly valueBytes?: number;
   /** The fixed rate, per second, if it is not to follow from the capacities. */
@@ -204,13 +206,13 @@ class Run {
   }
 
   #contenders(system: SystemUnderTest, workload: Workload): Contender[] {
-    const { keys, valueBytes, variants } = this.#plan;
+    const { keys, valueBytes, variants, requestsInFlight = REQUESTS_IN_FLIGHT } = this.#plan;
     const load = loadOf(workload, system.preloadedKeys ?? keys, valueBytes);
     const levels = levelsOf(system.client, workload).map(([name, level]) => [name, { level }] as const);
     return (variants === undefined ? levels : Object.entries(variants)).map(([level, flags]) => ({
       label: `${workload}, ${system.name}, ${level}`,
       system,
-      load: { ...load, ...flags, connections: REQUESTS_IN_FLIGHT },
+      load: { ...load, ...flags, connections: requestsInFlight },
       row: { system: system.name, level, saturated: [], fixedRate: [] },
     }));
   }

@@ -6,11 +6,18 @@ import { parseCount } from "../../cli/global-options.ts";
 import { measureLargeCluster } from "../../test/simulator/large-cluster.ts";
 import { MemoryCgroup } from "../cgroup.ts";
 import { prepareCheckout } from "../cluster.ts";
-import { compare, type Plan, showProgress } from "../comparison.ts";
+import {
+  compare,
+  type Comparison,
+  type Plan,
+  REQUESTS_IN_FLIGHT,
+  showProgress,
+  storeKeys,
+} from "../comparison.ts";
 import { buildGenerator } from "../generator.ts";
 import { assertImageNodeVersion, publish, SCALE_PAGE, SCALE_RESULTS } from "../publish.ts";
 import { formatInteger } from "../report.ts";
-import { BENCH_DIRECTORY, describeMachine, ROOT, withSystems } from "../system.ts";
+import { BENCH_DIRECTORY, describeMachine, ROOT, type SystemUnderTest, withSystems } from "../system.ts";
 import { loadOf } from "../workloads.ts";
 import { type ClusterOptions, MeasuredCluster } from "./cluster.ts";
 import {
@@ -39,13 +46,17 @@ interface Options {
 /** With values of 1 KiB, three replicas of ten million keys would take 40 GiB, and would not fit in the page cache. */
 const VALUE_BYTES = 100;
 /** The data grows with the cluster, so that the caches of every node have the same hit rate. */
-const KEYS_PER_NODE = 5_000;
+const KEYS_PER_NODE = 1_000;
+/** A busy node puts many requests into each commit and each message, so all sizes get as many per node as three do. */
+const IN_FLIGHT_PER_NODE = REQUESTS_IN_FLIGHT / 3;
 /** Per second. It is the same for all sizes, because a request costs less when others share its batch. */
 const RATE = 200;
 /** Per second. The nodes share their cores, and must have time left to transfer the data. */
 const JOIN_RATE = 100;
 /** The idle time includes a round of anti-entropy. */
 const FULL_PACE = { warmupRequests: 17_000, rounds: 3, seconds: 6, idleSeconds: 60 };
+/** The part `nodes` has five steps with up to 27 processes, so each of them is shorter. */
+const NODES_PACE = { warmupRequests: 12_000, seconds: 4 };
 const QUICK_PACE = { warmupRequests: 100, rounds: 1, seconds: 1, idleSeconds: 2 };
 const TRIAL_DIRECTORY = join(BENCH_DIRECTORY, "scale");
 
@@ -68,7 +79,7 @@ const program = new Command("npm run bench:scale --")
     (text) => parseCount(text, { min: 384, max: 65_536 }),
     1_024,
   )
-  .addOption(counts("--nodes <n...>", "sizes of real clusters", [3, 9, 27], 3, 100))
+  .addOption(counts("--nodes <n...>", "sizes of real clusters", [3, 6, 9, 27], 3, 100))
   .addOption(counts("--simulate <n...>", "sizes of simulated clusters, after a join", [10, 28, 100], 4, 300))
   .option("--quick", "only try the benchmark out, with rounds that are too short to measure anything")
   .addOption(
@@ -85,7 +96,8 @@ const program = new Command("npm run bench:scale --")
 Parts:
   keys        three nodes with each number of keys in --preload, in turns
   low-memory  three nodes with the largest of them, each in a cgroup; requires root
-  nodes       a cluster of each size in --nodes, with and without routing, and a join
+  nodes       a cluster of each size in --nodes, with and without routing, and a join; also
+              as many nodes as the largest has, in separate clusters of three
   simulator   a cluster of each size in --simulate, with a join and the loss of a zone
 
 Each result is stored as soon as it is known, and a part replaces only its own earlier results. Without
@@ -173,19 +185,30 @@ function stepsOf(options: Options, version: string): Record<PartName, Step[]> {
     name: `${largest.name} in ${formatInteger(memoryMib)} MiB`,
     memoryLimitMib: memoryMib,
   };
+  const planFor = (nodes: number, nodesPerCluster = nodes): Plan => ({
+    ...plan,
+    ...(!options.quick && NODES_PACE),
+    keys: nodesPerCluster * (options.quick ? 100 : KEYS_PER_NODE),
+    requestsInFlight: nodes * IN_FLIGHT_PER_NODE,
+  });
+  const measureSize = (nodes: number): ReturnType<Step> =>
+    measureClusters(
+      [{ ...common, name: `${nodes} nodes`, nodes }],
+      { ...planFor(nodes), variants: { ...plan.variants, routing: { routing: true } } },
+      idleSeconds,
+    );
+  const sizes = options.nodes.toSorted((a, b) => a - b);
+  const controls = Math.floor(sizes.at(-1)! / 3);
+  const control = { ...common, name: `${controls} clusters of 3`, nodes: 3 };
   return {
     keys: [() => measureClusters(options.preload.map(withKeys), plan, idleSeconds)],
     "low-memory": [() => measureClusters([limited], plan, idleSeconds)],
     // These cannot take turns, because the idle nodes of a large cluster would disturb the others.
-    nodes: options.nodes.map((nodes) => () => {
-      const variants = { ...plan.variants, routing: { routing: true } };
-      const keys = nodes * (options.quick ? 100 : KEYS_PER_NODE);
-      return measureClusters(
-        [{ ...common, name: `${nodes} nodes`, nodes }],
-        { ...plan, keys, variants },
-        idleSeconds,
-      );
-    }),
+    nodes: [
+      ...sizes.slice(0, -1).map((nodes) => () => measureSize(nodes)),
+      ...(controls > 1 ? [() => measureControl(controls, control, planFor(3 * controls, 3))] : []),
+      () => measureSize(sizes.at(-1)!),
+    ],
     simulator: options.simulate.map((nodes) => async () => {
       const result = await measureLargeCluster(nodes, (step) =>
         showProgress(`${nodes} simulated nodes: ${step}`),
@@ -222,9 +245,7 @@ function measureClusters(
         name,
         keys: preloadedKeys ?? plan.keys,
         plan,
-        requests: comparison.results.flatMap(({ workload, rows }) =>
-          rows.filter((row) => row.system === name).map((row) => ({ workload, ...row })),
-        ),
+        requests: rowsOf(comparison, name),
         costs: await system.measureCosts(idleSeconds, interrupted).catch(orProblem),
         join: preloadedKeys === undefined ? await system.join(load, interrupted).catch(orProblem) : undefined,
       });
@@ -232,6 +253,47 @@ function measureClusters(
     return { clusters: measured, problems };
   });
 }
+
+/**
+ * Loads `count` separate clusters at once, as one system. They crowd the machine as one large cluster does, so what
+ * that costs beyond them is due to its size.
+ */
+function measureControl(count: number, options: ClusterOptions, plan: Plan): ReturnType<Step> {
+  const start = (directory: string, interrupted: AbortSignal) =>
+    MeasuredCluster.start(directory, options, interrupted);
+  return withSystems(
+    Array.from({ length: count }, () => start),
+    async (clusters, interrupted) => {
+      // Each cluster gets all keys, because the generator asks any endpoint for any key.
+      await storeKeys(clusters, plan, interrupted);
+      const { name, version, settings, client } = clusters[0]!;
+      const all: SystemUnderTest = {
+        name,
+        version,
+        settings,
+        client,
+        endpoints: clusters.flatMap(({ endpoints }) => endpoints),
+        pids: clusters.flatMap(({ pids }) => pids),
+        compilerThreads: clusters.flatMap(({ compilerThreads }) => compilerThreads),
+        preloadedKeys: plan.keys,
+        stop: () => Promise.resolve(),
+      };
+      const comparison = await compare([all], plan, interrupted);
+      const requests = rowsOf(comparison, name);
+      return {
+        clusters: [
+          { name, keys: plan.keys, plan, requests, isControl: true, costs: undefined, join: undefined },
+        ],
+        problems: [...new Set(comparison.problems)],
+      };
+    },
+  );
+}
+
+const rowsOf = ({ results }: Comparison, name: string): ClusterResult["requests"] =>
+  results.flatMap(({ workload, rows }) =>
+    rows.filter((row) => row.system === name).map((row) => ({ workload, ...row })),
+  );
 
 const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 

@@ -39,6 +39,8 @@ export interface ClusterResult {
   readonly keys: number;
   readonly plan: Plan;
   readonly requests: readonly (Row & { readonly workload: Workload })[];
+  /** Whether it stands for several separate clusters, of which only the requests are measured. */
+  readonly isControl?: true;
   /** Undefined if the step failed. */
   readonly costs: ClusterCosts | undefined;
   readonly join: JoinResult | undefined;
@@ -148,22 +150,26 @@ function clusterSection(clusters: readonly ClusterResult[], chartFile: string): 
     `![CPU time per request in each cluster](../pictures/${chartFile})`,
     requests,
     method,
-    tableOf(clusters, ({ name }) => name, [
-      ["Keys in the cluster", ({ keys }) => formatInteger(keys)],
-      ["A node's memory without file pages, MiB", ({ costs }) => costs && formatInteger(costs.memoryMib)],
-      ["Its disk space, MiB", ({ costs }) => costs && formatInteger(costs.diskMib)],
-      ["Its CPU time when idle, ms/s", ({ costs }) => costs?.idleCpuMs],
-      ["Its messages when idle, bytes/s", ({ costs }) => costs?.idleBytes],
-      ["Its start after a shutdown, s", ({ costs }) => costs?.restartSeconds],
-      ["Its start after a crash, s", ({ costs }) => costs?.crashRestartSeconds],
-      ["Join of one more node, s", ({ join }) => join?.seconds],
+    tableOf(
+      clusters.filter(({ isControl }) => !isControl),
+      ({ name }) => name,
       [
-        "Failed requests during the join",
-        ({ join }) =>
-          join && `${formatInteger(join.failed)} of ${formatInteger(join.failed + join.succeeded)}`,
+        ["Keys in the cluster", ({ keys }) => formatInteger(keys)],
+        ["A node's memory without file pages, MiB", ({ costs }) => costs && formatInteger(costs.memoryMib)],
+        ["Its disk space, MiB", ({ costs }) => costs && formatInteger(costs.diskMib)],
+        ["Its CPU time when idle, ms/s", ({ costs }) => costs?.idleCpuMs],
+        ["Its messages when idle, bytes/s", ({ costs }) => costs?.idleBytes],
+        ["Its start after a shutdown, s", ({ costs }) => costs?.restartSeconds],
+        ["Its start after a crash, s", ({ costs }) => costs?.crashRestartSeconds],
+        ["Join of one more node, s", ({ join }) => join?.seconds],
+        [
+          "Failed requests during the join",
+          ({ join }) =>
+            join && `${formatInteger(join.failed)} of ${formatInteger(join.failed + join.succeeded)}`,
+        ],
+        ["p99 during the join, ms", ({ join }) => join?.p99Ms],
       ],
-      ["p99 during the join, ms", ({ join }) => join?.p99Ms],
-    ]),
+    ),
   ];
 }
 
