@@ -19,7 +19,7 @@ export interface Usage {
 }
 
 /**
- * docs/concepts/benchmarks.md states these limits. They leave room for what a round causes by itself: a hypervisor
+ * bench/README.md states these limits. They leave room for what a round causes by itself: a hypervisor
  * steals a few percent from any system that fills the cores and syncs often, and idle clusters still exchange heartbeats.
  */
 const RULES: Readonly<Record<string, (usage: Usage) => boolean>> = {

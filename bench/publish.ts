@@ -1,13 +1,20 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { format, resolveConfig } from "prettier";
-import { bulkReport, type BulkResult } from "./bulk/report.ts";
+import { bulkOverview, bulkReport, type BulkResult } from "./bulk/report.ts";
 import type { Comparison } from "./comparison.ts";
-import { failoverChart, failoverReport } from "./failover/report.ts";
+import { describeFailoverRun, failoverChart, failoverReport } from "./failover/report.ts";
 import type { FailoverResults } from "./failover/summary.ts";
 import { overloadChart } from "./overload/chart.ts";
 import { overloadOverview, type OverloadResults } from "./overload/report.ts";
-import { markdownOverview, markdownReport, replaceGeneratedSection, svgChart } from "./report.ts";
+import {
+  describeRun,
+  markdownLatencies,
+  markdownOverview,
+  markdownReport,
+  replaceGeneratedSection,
+  svgChart,
+} from "./report.ts";
 import { scaleCharts, scaleReport, type ScaleResults } from "./scale/report.ts";
 import { ROOT } from "./system.ts";
 
@@ -16,9 +23,10 @@ import { ROOT } from "./system.ts";
 export const RESULTS = "bench/results.json";
 export const BULK_RESULTS = "bench/bulk/results.json";
 export const OVERLOAD_RESULTS = "bench/overload/results.json";
+/** Users find the results on this page, and the full tables beside the tools. */
 export const PAGE = "docs/concepts/benchmarks.md";
+const TABLES = "bench/README.md";
 export const FAILOVER_RESULTS = "bench/failover/results.json";
-export const FAILOVER_PAGE = "docs/concepts/benchmarks-failover.md";
 export const SCALE_RESULTS = "bench/scale/results.json";
 export const SCALE_PAGE = "docs/concepts/benchmarks-scale.md";
 
@@ -35,14 +43,16 @@ const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
     const comparison = JSON.parse(json) as Comparison;
     return [
       { path: "README.md", section: "overview", text: markdownOverview(comparison) },
-      { path: PAGE, section: "results", text: markdownReport(comparison) },
+      { path: PAGE, section: "results", text: markdownLatencies(comparison) },
+      { path: TABLES, section: "results", text: markdownReport(comparison) },
       { path: "docs/pictures/benchmark.svg", text: svgChart(comparison) },
     ];
   },
   [FAILOVER_RESULTS]: (json) => {
     const results = JSON.parse(json) as FailoverResults;
     return [
-      { path: FAILOVER_PAGE, section: "results", text: failoverReport(results) },
+      { path: PAGE, section: "failover", text: describeFailoverRun(results) },
+      { path: TABLES, section: "failover", text: failoverReport(results) },
       { path: "docs/pictures/benchmark-failover.svg", text: failoverChart(results) },
     ];
   },
@@ -56,15 +66,18 @@ const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
       })),
     ];
   },
-  [BULK_RESULTS]: (json) => [
-    { path: PAGE, section: "bulk", text: bulkReport(JSON.parse(json) as BulkResult) },
-  ],
+  [BULK_RESULTS]: (json) => {
+    const result = JSON.parse(json) as BulkResult;
+    return [
+      { path: PAGE, section: "bulk", text: bulkOverview(result) },
+      { path: TABLES, section: "bulk", text: bulkReport(result) },
+    ];
+  },
   [OVERLOAD_RESULTS]: (json) => {
     const results = JSON.parse(json) as OverloadResults;
-    const picture =
-      "![Offered load and goodput during an overload and after it](../pictures/benchmark-overload.svg)";
     return [
-      { path: PAGE, section: "overload", text: `${picture}\n\n${overloadOverview(results)}` },
+      { path: PAGE, section: "overload", text: describeRun(results) },
+      { path: TABLES, section: "overload", text: overloadOverview(results) },
       { path: "docs/pictures/benchmark-overload.svg", text: overloadChart(results) },
     ];
   },

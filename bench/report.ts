@@ -41,8 +41,35 @@ function formatRange(rounds: Rounds, measure: Measure): string {
 export const failedIn = (rounds: Rounds): number =>
   rounds.flat().reduce((sum, { failed }) => sum + failed, 0);
 
+/** The commits of the stored results that a later change to the node has made outdated. */
+const OUTDATED_COMMITS = new Set([
+  "632bfe04",
+  "77b9e2e2",
+  "834e8414",
+  "89e7b4af",
+  "bb31ffb8",
+  "c576ac4c",
+  "c5f0fab9",
+  "d03dab59",
+]);
+
+export const isOutdated = (commit: string): boolean => OUTDATED_COMMITS.has(commit);
+
+/** The sentence that says when, where and on which commit of DynamoKV a figure was measured. */
+export function describeRun(run: { date: string; machine: string; version: string }): string {
+  const age = isOutdated(run.version) ? ", which is from before the latest changes to the node" : "";
+  return `Measured on ${run.date} on ${run.machine}, with DynamoKV \`${run.version}\`${age}.`;
+}
+
+/** DynamoKV is the first of the systems. */
+function describeComparison({ date, machine, systems: [own, ...others] }: Comparison): string {
+  const versions = new Intl.ListFormat("en").format(others.map(({ name, version }) => `${name} ${version}`));
+  return `${describeRun({ date, machine, version: own!.version })} The other systems were ${versions}.`;
+}
+
 /** A table of capacities, with a row per workload and a column per system and level. */
-export function markdownOverview({ date, machine, systems, results }: Comparison): string {
+export function markdownOverview(comparison: Comparison): string {
+  const { results } = comparison;
   const columns = results[0]!.rows;
   const lines = results.map(({ workload, rows }) => {
     const cells = columns.map(({ system, level }) => {
@@ -58,9 +85,29 @@ export function markdownOverview({ date, machine, systems, results }: Comparison
   return [
     markdownTable(["Requests per second", ...columns.map(labelOf)], lines, 1),
     "",
-    `Measured on ${date} on ${machine}: ${systems.map(({ name, version }) => `${name} \`${version}\``).join(", ")}.`,
+    describeComparison(comparison),
   ].join("\n");
 }
+
+/** A table of the medians of gets and puts at the fixed rate, with a column per system and level. */
+export function markdownLatencies(comparison: Comparison): string {
+  const measures: [string, Measure][] = [
+    ["p50", ({ p50Ms }) => p50Ms],
+    ["p99", ({ p99Ms }) => p99Ms],
+    ["CPU time", cpuMsOf],
+  ];
+  const results = comparison.results.filter(({ workload }) => workload in LATENCY_WORKLOADS);
+  const lines = results.flatMap(({ workload, rows }) =>
+    measures.map(([name, measure]) => [
+      `${LATENCY_WORKLOADS[workload]}, ${name}`,
+      ...rows.map(({ fixedRate }) => formatMedian(fixedRate, measure)),
+    ]),
+  );
+  const table = markdownTable(["Milliseconds", ...results[0]!.rows.map(labelOf)], lines, 1);
+  return `${table}\n\n${describeComparison(comparison)}`;
+}
+
+const LATENCY_WORKLOADS: Readonly<Record<string, string>> = { "uniform-get": "Get", overwrite: "Put" };
 
 /** A table with a row per workload, system and level, followed by the conditions of the measurement. */
 export function markdownReport(comparison: Comparison): string {
@@ -87,14 +134,16 @@ export function markdownReport(comparison: Comparison): string {
     "Failed",
   ];
   const conditions = listConditions(comparison).map((condition) => `- ${condition}.`);
-  return [markdownTable(headings, lines, 2), "", ...conditions].join("\n");
+  return [markdownTable(headings, lines, 2), "", describeComparison(comparison), "", ...conditions].join(
+    "\n",
+  );
 }
 
 function listConditions(comparison: Comparison): string[] {
-  const { date, machine, nodeVersion, systems, plan, jitWarmups, results, problems } = comparison;
+  const { nodeVersion, systems, plan, jitWarmups, results, problems } = comparison;
   const rows = results.flatMap((result) => result.rows);
   return [
-    `Measured on ${date} with Node.js ${nodeVersion} on ${machine}, in ${plan.rounds} rounds of ${plan.seconds} s per figure`,
+    `Each figure is from ${plan.rounds} rounds of ${plan.seconds} s, and DynamoKV ran on Node.js ${nodeVersion}`,
     ...systems.map(({ name, version, settings }) => {
       const disturbances = describeDisturbances(rows.filter(({ system }) => system === name));
       return `${name} \`${version}\` stored ${formatInteger(plan.keys)} keys. Settings: ${settings}. ${disturbances}`;

@@ -1,6 +1,6 @@
 import { type Load, STORED_KEYS } from "./generator.ts";
 
-/** The workloads of `make bench`. docs/concepts/benchmarks.md has each system's requests. */
+/** The workloads of `make bench`. bench/README.md has each system's requests. */
 
 interface Definition {
   readonly title: string;

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { format, resolveConfig } from "prettier";
-import { formatInteger, markdownTable, replaceGeneratedSection } from "../bench/report.ts";
+import { formatInteger, isOutdated, markdownTable, replaceGeneratedSection } from "../bench/report.ts";
 import { type ExplorationSummary, listFailures, readSummary } from "../test/simulator/exploration-summary.ts";
 import { type Detection, readDetections } from "../test/simulator/mutants/detection.ts";
 import { type FaultSummary, readFaultSummaries } from "../test/faults/harness/results.ts";
@@ -12,6 +12,7 @@ const EXPLORATION = path.join(import.meta.dirname, "../test/simulator/exploratio
 
 interface Row {
   readonly cells: readonly string[];
+  readonly commits: readonly string[];
   /** If the run failed, the words that introduce its explanation. They identify the run. */
   readonly why: string | false;
 }
@@ -39,7 +40,10 @@ export async function writeReliabilityPage(): Promise<void> {
     const existing = page.split("\n").find((line) => line.startsWith(`**${why}.**`));
     return existing ?? `**${why}.** The cause is not known yet.`;
   });
-  const text = replaceGeneratedSection(page, "results", [table, ...explanations].join("\n\n"));
+  const outdated = [...new Set(rows.flatMap(({ commits }) => commits))].filter(isOutdated);
+  const notes =
+    outdated.length === 0 ? [] : [`From before the latest changes to the node: ${codeList(outdated)}.`];
+  const text = replaceGeneratedSection(page, "results", [table, ...notes, ...explanations].join("\n\n"));
   writeFileSync(PAGE, await format(text, { ...(await resolveConfig(PAGE)), filepath: PAGE }));
 }
 
@@ -60,6 +64,7 @@ function faultsRow(title: string, summary: FaultSummary): Row {
       size.join(", "),
       `${outcome}: ${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${wrong} wrong; ${count(summary.staleReads, "stale read")}`,
     ],
+    commits,
     why: failedRuns > 0 && `${title}: why ${outcome} on ${codeList(commits)}`,
   };
 }
@@ -78,6 +83,7 @@ function simulatorRow(exploration: ExplorationSummary): Row {
       `${count(seeds, "seed")}, ${count(operations, "operation")}`,
       failures.join("; ") || "passed",
     ],
+    commits: [commit],
     why: failures.length > 0 && `Why ${subject} failed`,
   };
 }
@@ -85,14 +91,16 @@ function simulatorRow(exploration: ExplorationSummary): Row {
 function mutantsRow(detections: readonly Detection[]): Row {
   const missed = detections.filter(({ caughtBy }) => caughtBy === "").map(({ name }) => name);
   const bySeed = detections.filter(({ seed }) => seed !== null).length;
+  const commits = detections.map(({ commit }) => commit);
   const byScript = detections.length - bySeed - missed.length;
   return {
     cells: [
       "Mutants",
-      codeList(detections.map(({ commit }) => commit)),
+      codeList(commits),
       count(detections.length, "mutant"),
       `${missed.length === 0 ? "all" : `all but ${missed.length}`} detected: ${bySeed} by a seed, and ${byScript} by a saved schedule or a test of their own`,
     ],
+    commits,
     why: missed.length > 0 && `Why the tests missed ${codeList(missed)}`,
   };
 }

@@ -1,6 +1,6 @@
-import { formatInteger, markdownTable } from "../report.ts";
+import { describeRun, formatInteger, markdownTable } from "../report.ts";
 
-/** The result of the bulk benchmark, and its table. */
+/** The result of the bulk benchmark, and its tables. */
 
 export interface BulkResult {
   readonly date: string;
@@ -24,10 +24,21 @@ export interface OperationResult {
   readonly clients?: { succeeded: number; failed: number; p50Ms: number; p99Ms: number } | undefined;
 }
 
+const formatSeconds = (seconds: number): string =>
+  seconds < 10 ? seconds.toFixed(1) : formatInteger(seconds);
+
+/** How long each operation that copies keys has taken. */
+export function bulkOverview(result: BulkResult): string {
+  const rows = result.operations
+    .filter(({ keys }) => keys > 0)
+    .map(({ title, keys, seconds }) => [title, formatSeconds(seconds), formatInteger(keys / seconds)]);
+  return `${markdownTable(["Operation", "Seconds", "Keys/s"], rows, 1)}\n\n${describeRun(result)}`;
+}
+
 export function bulkReport(result: BulkResult): string {
   const rows = result.operations.map(({ title, keys, seconds, diskBytes, clients }) => [
     title,
-    seconds < 10 ? seconds.toFixed(1) : formatInteger(seconds),
+    formatSeconds(seconds),
     ...(keys === 0 ? ["", ""] : [keys, keys / seconds].map(formatInteger)),
     formatInteger(diskBytes / 2 ** 20),
     ...(clients === undefined
@@ -44,8 +55,8 @@ export function bulkReport(result: BulkResult): string {
       1,
     ),
     "",
-    `Measured once on ${result.date} with Node.js ${result.nodeVersion} on ${result.machine}: DynamoKV \`${result.version}\`.`,
-    `It stored ${formatInteger(result.keys)} keys with random values of 1 KiB. Clients sent ${result.requestsPerSecond} ` +
+    describeRun(result),
+    `It ran once, on Node.js ${result.nodeVersion}, and stored ${formatInteger(result.keys)} keys with random values of 1 KiB. Clients sent ${result.requestsPerSecond} ` +
       "requests per second to two nodes, half gets and half overwrites.",
   ].join("\n");
 }

@@ -8,7 +8,7 @@ import { warmUpJit } from "../jit.ts";
 import { cassandra } from "../peers/cassandra.ts";
 import { etcd, isEtcdLeader } from "../peers/etcd.ts";
 import { installPeer, type Peer, startPeer } from "../peers/peer.ts";
-import { assertImageNodeVersion, FAILOVER_PAGE, FAILOVER_RESULTS, publish } from "../publish.ts";
+import { assertImageNodeVersion, FAILOVER_RESULTS, publish } from "../publish.ts";
 import {
   compilerSecondsOf,
   cpuSecondsOf,
@@ -112,7 +112,7 @@ const program = new Command("npm run bench:failover --")
     `Sends ${RATE} requests per second and consistency level to five nodes of each system in turn, while nodes fail. ` +
       "A measurement that the machine disturbs is repeated. Requires Linux, " +
       "Go, nftables, and root or user namespaces. Cassandra also requires Java 17, Maven and 10 GiB of memory. " +
-      `${FAILOVER_PAGE} describes the method.`,
+      "bench/README.md describes the method.",
   )
   .addOption(choice("--systems <name...>", "the systems to measure", SUBJECTS))
   .addOption(choice("--faults <name...>", "the faults to cause", FAULTS))

@@ -1,4 +1,4 @@
-import { CHART_STYLE, formatInteger, markdownTable, svgText as text } from "../report.ts";
+import { CHART_STYLE, describeRun, formatInteger, markdownTable, svgText as text } from "../report.ts";
 import {
   DEADLINE_MS,
   type FailoverResults,
@@ -41,6 +41,11 @@ function rowsOf({ measurements }: FailoverResults) {
 const lastAttempts = (measurements: readonly Measurement[]): Measurement[] => [
   ...new Map(measurements.map((each) => [each.system + each.fault, each])).values(),
 ];
+
+export function describeFailoverRun({ date, machine, measurements }: FailoverResults): string {
+  const { version } = measurements.find(({ system }) => system === "DynamoKV")!;
+  return describeRun({ date, machine, version });
+}
 
 export function failoverReport(results: FailoverResults): string {
   const headings = [
@@ -86,7 +91,7 @@ export function failoverReport(results: FailoverResults): string {
     table(describeFailures),
     "The slowest successful request took this long:",
     table(({ slowestMs }) => `${formatInteger(Math.max(...slowestMs))} ms`),
-    `Measured on ${results.date} on ${results.machine}.`,
+    describeFailoverRun(results),
     notes.join("\n"),
   ].join("\n\n");
 }

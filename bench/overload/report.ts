@@ -1,4 +1,4 @@
-import { formatInteger, markdownTable } from "../report.ts";
+import { describeRun, formatInteger, markdownTable } from "../report.ts";
 
 /** The results of the overload benchmark, and their tables. */
 
@@ -77,7 +77,7 @@ const cellsOf = (run: Run): string[] => [
 export const describeConditions = ({ date, machine, version }: OverloadResults): string =>
   `Measured on ${date} on ${machine}, with DynamoKV at commit ${version}.`;
 
-/** The table of the documentation. */
+/** The table in bench/README.md. */
 export function overloadOverview(results: OverloadResults): string {
   const caveats = results.runs
     .filter(({ sendLagP99Ms }) => sendLagP99Ms > MAX_SEND_LAG_MS)
@@ -85,12 +85,9 @@ export function overloadOverview(results: OverloadResults): string {
       ({ title, sendLagP99Ms }) =>
         `In "${title}", the load generator was overloaded too, and sent 1 % of the requests at least ${formatInteger(sendLagP99Ms)} ms late.`,
     );
-  return [
-    markdownTable(HEADINGS, results.runs.map(cellsOf), 1),
-    "",
-    describeConditions(results),
-    ...caveats,
-  ].join("\n");
+  return [markdownTable(HEADINGS, results.runs.map(cellsOf), 1), "", describeRun(results), ...caveats].join(
+    "\n",
+  );
 }
 
 /** The table that the benchmark prints. */

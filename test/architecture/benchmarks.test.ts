@@ -5,7 +5,9 @@ import { projectFiles } from "../support/source-tree.ts";
 
 describe("architecture: benchmark results", () => {
   it("the charts and tables match the stored results (npm run bench -- --render)", async () => {
-    const files = projectFiles((path) => /^README\.md$|^docs\/(?:concepts|pictures)\/benchmark/.test(path));
+    const files = projectFiles((path) =>
+      /^(?:bench\/)?README\.md$|^docs\/(?:concepts|pictures)\/benchmark/.test(path),
+    );
     expect(Object.fromEntries(files.map(({ path, text }) => [path, text]))).to.deep.equal(
       await generateFiles(),
     );

@@ -7,7 +7,7 @@ import { runScenario } from "./fault-run.ts";
 /**
  * Declares one short test per fault, cycling through the values of W that each fault allows. The faults in
  * `withChanges` run a second time with ring changes. `make faults` runs all scenarios for longer, and
- * docs/concepts/reliability.md describes the checks.
+ * docs/contributing/testing.md describes the checks.
  */
 const FAULT_MS = 3_000;
 const MAX_CONVERGE_MS = 120_000;
