@@ -5,10 +5,10 @@ import { MAX_CLOCK_SKEW_MS } from "./lifetime.ts";
  * Ranks order the writes without a context in a bucket of values. coordinator/prepare-write.ts describes the whole
  * rule, and docs/contributing/decisions/0037-plain-writes.md gives the reasons.
  *
- * A plain write ranks above its *floor*, so that clocks order only writes that have missed each other. The floor is
- * the higher of two ranks: the highest that the write has read, and the rank floor of the node that received it
- * (`StoreClient.rankFloor`). The rank floor covers the records that this node has removed, and those that its peers
- * had removed when they last responded. Otherwise a removed record could return and hide a later write.
+ * A plain write ranks above two ranks, so that clocks order only writes that have missed each other. One is the highest
+ * that the write has read. The other is the *rank floor* of the node that received it (`StoreClient.rankFloor`), which
+ * covers the records that this node has removed, and those that its peers had removed when they last responded.
+ * Otherwise a removed record could return and hide a later write.
  * Example: a key is deleted, A and B purge the tombstone, and the clocks are set back. A put reads A and B, finds
  * nothing, and is acknowledged. Without the rank floor, C's copy of the tombstone would outrank it.
  */
@@ -32,13 +32,16 @@ export interface Rank {
 /** Lower than the rank of any write. */
 export const NO_RANK: Rank = { era: 0, ms: 0, tieBreak: 0, step: 0 };
 
-/** A floor that is further ahead of a stamp than this is not due to a late retry or clock skew, so a new era begins. */
+/** A rank that is further ahead of a stamp than this is not due to a late retry or clock skew, so a new era begins. */
 const MAX_LEAD_MS = 120_000;
 
-/** The rank of a plain write that was first sent at `sentMs`. All its attempts rank alike, unless a floor is later. */
-export function plainRank(floor: Rank, sentMs: number, tieBreak: number): Rank {
-  if (floor.ms > sentMs + MAX_LEAD_MS) return { era: floor.era + 1, ms: sentMs, tieBreak, step: 0 };
-  return { era: floor.era, ms: Math.max(sentMs, floor.ms + 1), tieBreak, step: 0 };
+/**
+ * The rank of a plain write that was first sent at `sentMs`, and must rank above `toBeat`. All its attempts rank alike,
+ * unless one of them has a later rank to beat.
+ */
+export function plainRank(toBeat: Rank, sentMs: number, tieBreak: number): Rank {
+  if (toBeat.ms > sentMs + MAX_LEAD_MS) return { era: toBeat.era + 1, ms: sentMs, tieBreak, step: 0 };
+  return { era: toBeat.era, ms: Math.max(sentMs, toBeat.ms + 1), tieBreak, step: 0 };
 }
 
 /**

@@ -139,7 +139,7 @@ export const RANK_MUTANTS: readonly Mutant[] = [
     name: "no_new_era",
     breaks: "after a clock was far ahead, the side with more puts wins",
     scenario: "ranks.txt",
-    edits: [{ file: RANK, search: "floor.ms > sentMs + MAX_LEAD_MS", replace: "false" }],
+    edits: [{ file: RANK, search: "toBeat.ms > sentMs + MAX_LEAD_MS", replace: "false" }],
   },
   {
     name: "era_not_kept",

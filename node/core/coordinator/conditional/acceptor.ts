@@ -31,7 +31,8 @@ import { CLOSE_ROUNDS, type OpenRounds } from "./open-rounds.ts";
  * one.
  *
  * Promises are held in memory, so a prepare writes nothing and a rejected request leaves nothing to collect. An
- * acceptor can forget a promise safely by promising more. Its *floor* is a promise for all keys, and is raised:
+ * acceptor can forget a promise safely by promising more. Its *promise floor*, the only floor in this file, is a
+ * promise for all keys. It is raised:
  *
  * - to the promises that are evicted from memory;
  * - at startup, to the *bound*: a ballot in data.db that is kept above every promise;
@@ -181,8 +182,8 @@ export class Acceptor {
     const at = this.#deps.identity.commitPoint();
     if (read.kind === "corrupt" && read.isLost)
       return this.#checkRing(ballot) ?? { status: "granted", at, record, source: "lost" };
-    const isLost = read.kind === "corrupt" || read.recovering === true;
-    const source = isLost ? "corrupt" : hintFor.length > 0 ? "hint" : replica;
+    const mayLackWrites = read.kind === "corrupt" || read.recovering === true;
+    const source = mayLackWrites ? "corrupt" : hintFor.length > 0 ? "hint" : replica;
     return this.#checkRing(ballot) ?? { status: "granted", at, record, source };
   }
 
