@@ -51,6 +51,7 @@ const OUTDATED_COMMITS = new Set([
   "c576ac4c",
   "c5f0fab9",
   "d03dab59",
+  "d9c895aa",
 ]);
 
 export const isOutdated = (commit: string): boolean => OUTDATED_COMMITS.has(commit);

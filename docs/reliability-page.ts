@@ -42,7 +42,7 @@ export async function writeReliabilityPage(): Promise<void> {
   });
   const outdated = [...new Set(rows.flatMap(({ commits }) => commits))].filter(isOutdated);
   const notes =
-    outdated.length === 0 ? [] : [`From before the latest changes to the node: ${codeList(outdated)}.`];
+    outdated.length === 0 ? [] : [`The node has changed since these commits: ${codeList(outdated)}.`];
   const text = replaceGeneratedSection(page, "results", [table, ...notes, ...explanations].join("\n\n"));
   writeFileSync(PAGE, await format(text, { ...(await resolveConfig(PAGE)), filepath: PAGE }));
 }
