@@ -449,8 +449,10 @@ describe("the clients on real nodes, with a binding and TLS", () => {
           () => (isHeld = false),
         );
         await eventually(async () => !isHeld || (await node.client.get("b", key)).exists);
-        do await ok(run({ call: "burst", key: language, times: 2_000 }));
-        while (isHeld);
+        for (;;) {
+          await ok(run({ call: "burst", key: language, times: 2_000 }));
+          if (!isHeld) break;
+        }
         await ok(lease);
         await run({ call: "close" });
       });
