@@ -25,7 +25,10 @@ export async function checkLongOutage(cluster: Cluster): Promise<void> {
   const members = cluster.members.map(({ id }) => id);
   const fault = generateOutageFault(members, scenario.replicas, cluster.random.fork("outage"));
   loop.after(ACTIVE_MS, () => new FaultExecutor(cluster).inject(fault));
-  const clients = Array.from({ length: KEYS }, (_, i) => new LwwClients(cluster, `${LWW_PREFIX}-outage${i}`));
+  const keys = Array.from({ length: KEYS }, (_, i) => `${LWW_PREFIX}-outage${i}`);
+  // The cluster remembers these, in case the outage stops its only node.
+  for (const key of keys) cluster.preferenceList(key);
+  const clients = keys.map((key) => new LwwClients(cluster, key));
   const runs = clients.map((each, i) => {
     // Half of the keys are written only early in the outage, so that no later write overwrites the result.
     const startsMs = i % 2 === 0 ? [ACTIVE_MS] : [0, ACTIVE_MS, OUTAGE_MS - ACTIVE_MS];
