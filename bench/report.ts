@@ -50,7 +50,6 @@ const OUTDATED_COMMITS = new Set([
   "bb31ffb8",
   "c576ac4c",
   "c5f0fab9",
-  "d03dab59",
   "d9c895aa",
 ]);
 

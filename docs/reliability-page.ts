@@ -3,6 +3,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { format, resolveConfig } from "prettier";
 import { formatInteger, isOutdated, markdownTable, replaceGeneratedSection } from "../bench/report.ts";
+import { DATA_WORKLOADS, type DataWorkload, FORGERIES } from "../test/simulator/checkers/verdicts.ts";
 import { type ExplorationSummary, listFailures, readSummary } from "../test/simulator/exploration-summary.ts";
 import { type Detection, readDetections } from "../test/simulator/mutants/detection.ts";
 import { type FaultSummary, readFaultSummaries } from "../test/faults/harness/results.ts";
@@ -24,10 +25,11 @@ interface Row {
 export async function writeReliabilityPage(): Promise<void> {
   const page = readFileSync(PAGE, "utf8");
   const { faultTests, mixedRun } = readFaultSummaries();
+  const exploration = readSummary(EXPLORATION);
   const rows = [
     faultsRow("Fault tests", faultTests),
     faultsRow("Mixed run", mixedRun),
-    simulatorRow(readSummary(EXPLORATION)),
+    simulatorRow(exploration),
     mutantsRow(readDetections()),
   ];
   const table = markdownTable(
@@ -43,7 +45,12 @@ export async function writeReliabilityPage(): Promise<void> {
   const outdated = [...new Set(rows.flatMap(({ commits }) => commits))].filter(isOutdated);
   const notes =
     outdated.length === 0 ? [] : [`The node has changed since these commits: ${codeList(outdated)}.`];
-  const text = replaceGeneratedSection(page, "results", [table, ...notes, ...explanations].join("\n\n"));
+  const withResults = replaceGeneratedSection(
+    page,
+    "results",
+    [table, ...notes, ...explanations].join("\n\n"),
+  );
+  const text = replaceGeneratedSection(withResults, "forgeries", describeForgeries(exploration));
   writeFileSync(PAGE, await format(text, { ...(await resolveConfig(PAGE)), filepath: PAGE }));
 }
 
@@ -103,6 +110,28 @@ function mutantsRow(detections: readonly Detection[]): Row {
     commits,
     why: missed.length > 0 && `Why the tests missed ${codeList(missed)}`,
   };
+}
+
+const DATA_TITLES: Readonly<Record<DataWorkload, string>> = {
+  registers: "Values",
+  items: "Items",
+  last_write_wins: "Last-write-wins values",
+  documents: "Documents",
+  conditional_writes: "Conditional writes",
+};
+
+/** A table of the forged histories that the simulator's checks have caught. The shares are rounded down. */
+function describeForgeries({ verdicts, commit }: ExplorationSummary): string {
+  const rows = DATA_WORKLOADS.map((workload) => [
+    DATA_TITLES[workload],
+    ...FORGERIES.map((forgery) => {
+      const tried = verdicts[`tried ${forgery} in ${workload}`];
+      const caught = verdicts[`caught ${forgery} in ${workload}`] ?? 0;
+      return tried === undefined ? "–" : `${Math.floor((100 * caught) / tried)} % of ${formatInteger(tried)}`;
+    }),
+  ]);
+  const table = markdownTable(["Caught in", ...FORGERIES.map((forgery) => `A ${forgery}`)], rows, 1);
+  return `${table}\n\nThese are from the simulator's run on \`${commit}\`, in its seeds with the default quorums.`;
 }
 
 const count = (n: number, noun: string): string => `${formatInteger(n)} ${noun}${n === 1 ? "" : "s"}`;
