@@ -38,7 +38,6 @@ export function buildBatchCall(
     firstSentMs,
     isRepeat: attempt > 1 && ownId !== undefined,
     expected: [200],
-    preferred: [],
   };
 }
 

@@ -9,6 +9,8 @@ export interface Binding {
   readonly ca: (() => string) | undefined;
   readonly user: string | undefined;
   readonly password: string | (() => string) | undefined;
+  /** Whether the binding asks for routing. That applies only to its own endpoints. */
+  readonly routing: boolean;
 }
 
 /**
@@ -35,7 +37,16 @@ export function findBinding(name?: string, env: NodeJS.ProcessEnv = process.env)
     ca: caFile === undefined ? undefined : followFile(caFile, readCaFile(caFile)),
     user: env[CLI_ENV.user],
     password: env[CLI_ENV.password],
+    routing: false,
   };
+}
+
+/** DYNAMOKV_ROUTING, which overrides a binding. Throws DynamoError invalid_argument. */
+export function readRoutingVariable(): boolean | undefined {
+  const { [CLI_ENV.routing]: text = "" } = process.env;
+  if (text === "true" || text === "false") return text === "true";
+  if (text === "") return undefined;
+  throw invalidArgument(`${CLI_ENV.routing} must be true or false, not ${JSON.stringify(text)}`);
 }
 
 function listBindings(root: string): string[] {
@@ -57,6 +68,7 @@ function readBinding(directory: string): Binding {
     ca: ca === undefined ? undefined : followFile(join(directory, "ca.crt"), ca),
     user: readOptionalFile(directory, "username"),
     password: followFile(join(directory, "password"), readOptionalFile(directory, "password") ?? ""),
+    routing: readOptionalFile(directory, "routing") === "true",
   };
 }
 

@@ -16,7 +16,7 @@ import {
   type BatchResult,
   parseBatchResults,
 } from "./batch.ts";
-import { findBinding } from "./binding.ts";
+import { findBinding, readRoutingVariable } from "./binding.ts";
 import { type ChangedKey, type ChangePage, followChanges } from "./changes.ts";
 import { DocumentHandle, type DocumentOperation, type DocumentSnapshot, type Path } from "./document.ts";
 import { arePlaintext, secureEndpoints } from "./endpoints.ts";
@@ -79,7 +79,8 @@ import {
   RetryingCaller,
   type RetryingCallerDeps,
 } from "./retry.ts";
-import { EndpointPool, RoutingTableCache } from "./routing.ts";
+import { Router } from "./router.ts";
+import { EndpointPool } from "./routing.ts";
 import { type Change, NO_CHANGE, updateValue } from "./update.ts";
 import { encodeValue, type Value } from "./value.ts";
 import { type Watch, Watcher } from "./watch.ts";
@@ -162,12 +163,11 @@ export interface DynamoClientOptions {
   /** Extra headers, for example for a proxy or for tracing. A function is called before each attempt. */
   readonly headers?: RequestHeaders | (() => RequestHeaders);
   /**
-   * Sends requests directly to the key's owners. The nodes' advertised addresses must be reachable from the
-   * client, which is true inside the cluster's network but rarely through a port-forward or an ingress.
-   * Plain requests prefer the owner in the zone of `endpoints`, so list nearby ones.
-   * Default: false. Ignored for endpoints with a path, where the proxy chooses the node.
+   * Sends a call straight to an owner of its key, at the address that the node advertises, and falls back to
+   * `endpoints`. Plain requests prefer the owner in the zone of `endpoints`, so list nearby ones. It has no effect for
+   * endpoints with a path, or with `retries: 0`. Default: false, but see `fromBinding`.
    */
-  readonly routing?: boolean;
+  readonly routing?: boolean | undefined;
 }
 
 export type RequestHeaders = Readonly<Record<string, string>>;
@@ -187,7 +187,6 @@ export class DynamoClient extends ForeignNames {
   readonly #watcher: Watcher;
   readonly #queue: CallQueue;
   readonly #budget = new RetryBudget(defaultRetryLimits);
-  readonly #routes: RoutingTableCache | undefined;
   readonly #scanner = new Scanner((path, query, options) => this.#read(path, query, options));
   readonly #closed = new AbortController();
   /** Leases have a queue of their own, so that a burst of other calls cannot delay an extension. */
@@ -196,11 +195,19 @@ export class DynamoClient extends ForeignNames {
 
   /**
    * Creates a client from a service binding or the environment (see binding.ts). `options` take precedence. If they
-   * replace its endpoints with http ones, the binding's CA does not apply.
+   * replace its endpoints with http ones, the binding's CA does not apply. The default of `routing` is DYNAMOKV_ROUTING, or
+   * else the binding's key `routing`, unless `options` replace its endpoints.
    */
   static fromBinding(options: Partial<DynamoClientOptions> = {}, name?: string): DynamoClient {
     const { ca, ...binding } = findBinding(name);
-    return new DynamoClient({ ...binding, ca: arePlaintext(options.endpoints) ? undefined : ca, ...options });
+    const routing =
+      options.routing ?? readRoutingVariable() ?? (binding.routing && options.endpoints === undefined);
+    return new DynamoClient({
+      ...binding,
+      ca: arePlaintext(options.endpoints) ? undefined : ca,
+      ...options,
+      routing,
+    });
   }
 
   /** Throws DynamoError invalid_argument for an invalid option. Connections are opened on first use. */
@@ -220,21 +227,22 @@ export class DynamoClient extends ForeignNames {
     this.#queue = new CallQueue({ maxConcurrency, queueTimeoutMs });
     this.#connections = new HttpConnections(maxConcurrency, options);
     this.#watchConnections = new HttpConnections(Number.MAX_SAFE_INTEGER, options);
-    const deps = {
-      pool,
-      getHeaders: this.#getHeaders,
-      onEndpointDown: () => this.#routes?.invalidate(performance.now()),
-    };
+    const deps = { pool, getHeaders: this.#getHeaders };
+    const urls = pool.configured.map((endpoint) => new URL(endpoint));
+    const router =
+      options.routing === true && limits.retries > 0 && urls.every(({ pathname }) => pathname === "/")
+        ? new Router(
+            { load: () => this.ring(), connections: this.#connections, getHeaders: this.#getHeaders },
+            urls,
+          )
+        : undefined;
     this.#caller = new RetryingCaller(
-      { ...deps, budget: this.#budget, connections: this.#connections },
+      { ...deps, budget: this.#budget, connections: this.#connections, router },
       limits,
     );
     const watchDeps = { ...deps, budget: new RetryBudget(limits), connections: this.#watchConnections };
     const watchCaller = new RetryingCaller(watchDeps, limits);
     this.#watcher = new Watcher((call) => watchCaller.call(call));
-    const urls = pool.configured.map((endpoint) => new URL(endpoint));
-    const routing = options.routing === true && urls.every(({ pathname }) => pathname === "/");
-    this.#routes = routing ? new RoutingTableCache(() => this.ring(), urls) : undefined;
   }
 
   /** Reads a key. A missing key is not an error: the result is an Entry whose `value` is undefined. */
@@ -380,6 +388,7 @@ export class DynamoClient extends ForeignNames {
     const client = (this.#leaseClient ??= new DynamoClient({
       ...this.#options,
       maxConcurrency: DEFAULT_MAX_CONCURRENCY,
+      routing: false,
     }));
     const name = { bucket, key };
     const requests: LeaseRequests = {
@@ -553,7 +562,7 @@ export class DynamoClient extends ForeignNames {
   changes(bucket: Name, options: ChangesOptions): Watch<ChangePage<ChangedKey>>;
   changes(bucket: Name, options: ChangesOptions = {}): Watch<ChangePage<ChangedKey>> {
     const createCall = (path: string, query: string): Call =>
-      this.#call({ method: "GET", path, query, expected: [200], preferred: [] }, options);
+      this.#call({ method: "GET", path, query, expected: [200] }, options);
     return followChanges(this.#watcher, createCall, bucket, options);
   }
 
@@ -630,11 +639,7 @@ export class DynamoClient extends ForeignNames {
       pr: options.pr,
       consistent: options.consistent ? "true" : undefined,
     });
-    return this.#keyCall(
-      { method: "GET", ...name, query, expected: [200, 300, 404] },
-      options,
-      options.consistent,
-    );
+    return this.#keyCall({ method: "GET", ...name, query, expected: [200, 300, 404] }, options);
   }
 
   #toEntry(name: BucketKey, { response, endpoint, requestId }: CallResult & Pick<Call, "requestId">): Entry {
@@ -644,7 +649,7 @@ export class DynamoClient extends ForeignNames {
 
   /** Sends a GET that is not for a single key. */
   async #read(path: string, query: string, options: CallOptions): Promise<CallResult & RequestMeta> {
-    const call = this.#call({ method: "GET", path, query, expected: [200], preferred: [] }, options);
+    const call = this.#call({ method: "GET", path, query, expected: [200] }, options);
     return { ...(await this.#send(call)), requestId: call.requestId, writes: false };
   }
 
@@ -671,8 +676,7 @@ export class DynamoClient extends ForeignNames {
       ...(options.ifMatch !== undefined && { "If-Match": options.ifMatch }),
       ...(options.ifAbsent === true && { "If-None-Match": "*" }),
     };
-    const isConditional = options.ifMatch !== undefined || options.ifAbsent === true;
-    const call = this.#keyCall({ method, bucket, key, sort, query, expected: [204] }, options, isConditional);
+    const call = this.#keyCall({ method, bucket, key, sort, query, expected: [204] }, options);
     const { attempt: firstAttempt = 1, firstSentMs } = options;
     return {
       ...call,
@@ -685,16 +689,11 @@ export class DynamoClient extends ForeignNames {
     };
   }
 
-  #keyCall({ bucket, key, sort, ...fields }: KeyCall, options: CallOptions, isConditional = false): Call {
-    const names = { bucket: nameBytes(bucket, "bucket"), key: nameBytes(key, "key") };
-    const preferred = this.#routes?.ownersOf(names.bucket, names.key, isConditional, performance.now()) ?? [];
-    return this.#call({ ...fields, path: keyPath({ ...names, sort }), preferred }, options);
+  #keyCall({ bucket, key, sort, ...fields }: KeyCall, options: CallOptions): Call {
+    return this.#call({ ...fields, path: keyPath({ bucket, key, sort }) }, options);
   }
 
-  #call(
-    fields: Pick<Call, "method" | "path" | "query" | "expected" | "preferred">,
-    options: CallOptions,
-  ): Call {
+  #call(fields: Pick<Call, "method" | "path" | "query" | "expected">, options: CallOptions): Call {
     const requestId = options.requestId ?? randomUUID();
     const headers = { [REQUEST_ID_HEADER]: requestId };
     const timeoutMs = this.#timeoutMs(options);

@@ -1,8 +1,7 @@
 import { createHash } from "node:crypto";
-import type { RoutingMember, RoutingTable } from "../common/api/http.ts";
 import { DynamoError } from "./errors.ts";
 
-/** Chooses the endpoint for each request, from endpoint health and the cached routing table. */
+/** Chooses among the configured endpoints by their health, and finds a key's place on the ring. */
 
 /** Sends a trivial request, and resolves with whether any response arrived in time. */
 type Probe = (endpoint: string, timeoutMs: number) => Promise<boolean>;
@@ -24,7 +23,7 @@ interface Health {
  * - An endpoint that failed to respond or to serve a call is put in cooldown, which doubles with each consecutive
  *   failure. After the cooldown, a single request tries it before others follow. If the failure was a timeout, such a
  *   trial would be expensive, so calls avoid the endpoint until it has answered a probe.
- * - Preferred endpoints (the key's owners, see RoutingTableCache) come first, then the rest round-robin.
+ * - Preferred endpoints (the one that a watch has used last) come first, then the rest round-robin.
  * - An endpoint in cooldown is still used if no other is left, so a call never fails because of the client's
  *   own bookkeeping.
  */
@@ -214,77 +213,6 @@ export function parseEndpoint(text: string): string {
   }
   return url.origin + url.pathname.replace(/\/+$/, "");
 }
-
-/**
- * Caches the routing table so that requests can go directly to an owner, which saves a hop (Dynamo §6.4).
- *
- * The table is only an optimization, since every node serves every key. It is fetched in the background, so
- * calls never wait for it, and refreshed periodically or when an endpoint fails to respond.
- */
-export class RoutingTableCache {
-  readonly #load: () => Promise<RoutingTable>;
-  readonly #scheme: string;
-  readonly #hosts: readonly string[];
-  /** The zones that the configured endpoints are known to be in. */
-  #zones: readonly string[] = [];
-  #table: RoutingTable | undefined;
-  #loading = false;
-  #loadAtMs = 0;
-
-  /** @param endpoints the configured ones. The first one's scheme also applies to the table's addresses. */
-  constructor(load: () => Promise<RoutingTable>, endpoints: readonly URL[]) {
-    this.#load = load;
-    this.#scheme = endpoints[0]!.protocol;
-    this.#hosts = endpoints.map(({ host }) => host);
-  }
-
-  /**
-   * The key's owners that were reachable when the table was built, in preference order. Empty without a table. Owners
-   * in a zone of the configured endpoints come first, except for a conditional request, which every node would forward
-   * to the first owner.
-   */
-  ownersOf(
-    bucket: Uint8Array,
-    key: Uint8Array,
-    isConditional: boolean,
-    monotonicMs: number,
-  ): readonly string[] {
-    if (monotonicMs >= this.#loadAtMs && !this.#loading) void this.#refresh(monotonicMs);
-    const table = this.#table;
-    if (table === undefined) return [];
-    const partition = partitionOf(positionOf(bucket, key), table.partitions);
-    const isNearby = ({ zone }: RoutingMember): boolean => !isConditional && this.#zones.includes(zone);
-    return (table.owners[partition] ?? [])
-      .flatMap((index) => table.members[index] ?? [])
-      .filter(({ reachable, address }) => reachable && address !== "")
-      .sort((a, b) => Number(isNearby(b)) - Number(isNearby(a)))
-      .map(({ address }) => `${this.#scheme}//${address}`);
-  }
-
-  /** Marks the table as possibly stale, so that a later call refreshes it, at most once per second. */
-  invalidate(monotonicMs: number): void {
-    this.#loadAtMs = Math.min(this.#loadAtMs, monotonicMs + MIN_REFRESH_MS);
-  }
-
-  async #refresh(monotonicMs: number): Promise<void> {
-    this.#loading = true;
-    try {
-      this.#table = await this.#load();
-      const listed = this.#table.members.filter(({ address }) => this.#hosts.includes(address));
-      this.#zones = [this.#table, ...listed].map(({ zone }) => zone);
-      this.#loadAtMs = monotonicMs + MAX_REFRESH_MS;
-    } catch {
-      // The old table, or any endpoint, still works. If something is really wrong, the call itself reports
-      // it.
-      this.#loadAtMs = monotonicMs + MIN_REFRESH_MS;
-    } finally {
-      this.#loading = false;
-    }
-  }
-}
-
-const MIN_REFRESH_MS = 1_000;
-const MAX_REFRESH_MS = 30_000;
 
 /**
  * A key's position on the ring: the MD5 of the bucket length (LEB128 varint), the bucket and the key (Dynamo

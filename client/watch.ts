@@ -115,7 +115,7 @@ async function* poll(
   let lastEndpoint: string | undefined;
   for (let failures = 0; ;) {
     const call = createCall();
-    const preferred = lastEndpoint === undefined ? call.preferred : [lastEndpoint, ...call.preferred];
+    const preferred = lastEndpoint === undefined ? [] : [lastEndpoint];
     let result: CallResult;
     try {
       result = await send(isFirst ? call : { ...call, preferred, waitMs: WAIT_MS });

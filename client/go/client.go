@@ -41,10 +41,15 @@ type Config struct {
 	// MaxConcurrency limits the calls in flight, apart from watches and leases. Others wait in a queue, and fail with the
 	// code client_busy after 30 seconds there. The default is 64.
 	MaxConcurrency int
+	// Routing sends a call straight to an owner of its key, at the address that the node advertises, and falls back to
+	// Endpoints. It has no effect if an endpoint has a path. If it is nil, routing is on only with a binding that asks
+	// for it, and only if you keep that binding's Endpoints.
+	Routing *bool
 
 	binding        string // The directory from which to reload the credentials, or empty.
 	foundEndpoints string // The Endpoints as FindBinding has returned them, joined by commas.
 	foundCAFile    string // Likewise.
+	foundRouting   bool   // Whether the binding asks for routing.
 }
 
 // Format implements [fmt.Formatter].
@@ -75,6 +80,7 @@ type Client struct {
 	login    atomic.Pointer[login] // Unlike a plain field, fmt does not show what it points to.
 	lanes    [laneCount]*lane
 	pool     pool
+	router   *router // It is nil without routing.
 	clock    clock
 	released sync.Map // By path, the time until which a lease that was just released is left to others.
 }
@@ -118,6 +124,10 @@ func New(config Config) (*Client, error) {
 			e.transports[kind] = newTransport(config.CAFile, cap(lane.slots))
 		}
 		c.pool.endpoints = append(c.pool.endpoints, e)
+	}
+	routes := config.foundRouting && strings.Join(config.Endpoints, ",") == config.foundEndpoints
+	if *cmp.Or(config.Routing, &routes) {
+		c.router = newRouter(c, config.CAFile)
 	}
 	return c, nil
 }
@@ -163,9 +173,18 @@ func FromBinding() (*Client, error) {
 // there are several for DynamoKV. If there is none, FindBinding reads the variables DYNAMOKV_ENDPOINTS
 // (comma-separated), DYNAMOKV_USER, DYNAMOKV_PASSWORD and DYNAMOKV_CA_FILE.
 //
-// If you replace the Endpoints with http ones, the CA that it has found does not apply.
+// If you replace the Endpoints with http ones, the CA that it has found does not apply. DYNAMOKV_ROUTING, which is true
+// or false, sets Routing.
 func FindBinding(name string) (Config, error) {
 	config, err := findBinding(name)
+	switch variable := os.Getenv("DYNAMOKV_ROUTING"); variable {
+	case "true", "false":
+		routes := variable == "true"
+		config.Routing = &routes
+	case "":
+	default:
+		return Config{}, invalid("DYNAMOKV_ROUTING must be true or false, not %q", variable)
+	}
 	config.foundEndpoints, config.foundCAFile = strings.Join(config.Endpoints, ","), config.CAFile
 	return config, err
 }
@@ -208,7 +227,7 @@ func readBinding(directory string) (Config, error) {
 	if uri == "" {
 		return Config{}, invalid("binding %s has no uri file", directory)
 	}
-	config := Config{Endpoints: []string{uri}, binding: directory}
+	config := Config{Endpoints: []string{uri}, binding: directory, foundRouting: readText(directory, "routing") == "true"}
 	config.User, config.Password = readText(directory, "username"), readText(directory, "password")
 	if readText(directory, "ca.crt") != "" {
 		config.CAFile = filepath.Join(directory, "ca.crt")
@@ -239,6 +258,9 @@ func readText(path ...string) string {
 
 // Close closes the idle connections. It does not interrupt calls, watches or leases: cancel their contexts for that.
 func (c *Client) Close() {
+	if c.router != nil {
+		c.router.close()
+	}
 	for _, e := range c.pool.endpoints {
 		e.closeIdleConnections()
 	}

@@ -126,6 +126,9 @@ func setHeaders(request *http.Request, call *call, login login) {
 	if login.user != "" {
 		request.SetBasicAuth(login.user, login.password)
 	}
+	if call.clusterID != "" {
+		request.Header.Set("X-Dynamo-Cluster", call.clusterID)
+	}
 	if call.id != "" {
 		request.Header.Set(requestIDHeader, call.id)
 	}

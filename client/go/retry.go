@@ -43,6 +43,7 @@ type call struct {
 	attempt      int
 	firstSent    time.Time
 	maybeApplied bool
+	clusterID    string    // Is empty unless the present attempt is routed.
 	servedBy     *endpoint // Is nil unless the call has succeeded.
 
 	// Options for the functions that make several calls.
@@ -75,11 +76,21 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 	var refund float64
 	var last *Error
 	for retry, quick, restamps, attempts := 0, 0, 0, 0; ; {
-		e := c.pool.pick(call.preferred, tried)
+		var to *route
+		if c.router != nil && call.lane == plainLane && attempts+restamps == 0 {
+			to = c.router.route(call)
+		}
+		var e *endpoint
+		if call.clusterID = ""; to != nil {
+			e, call.clusterID = c.pool.use(to.endpoint), to.clusterID
+		} else {
+			e = c.pool.pick(call.preferred, tried)
+		}
 		started := time.Now()
 		r, err := c.attempt(ctx, call, e, deadline, retry == maxRetries)
 		deadline = deadline.Add(min(call.wait, time.Since(started)))
 		wasSuspect := c.pool.record(e, err, ctx.Err() != nil)
+		fallsBack := to != nil && c.router.finish(to, err, ctx.Err() != nil)
 		if err == nil || (err.Status != 0 && !err.Retriable) {
 			// The call was served, so its earlier errors were those of single nodes, and not of the cluster (rules 7, 8).
 			c.pool.blame(failing, e)
@@ -98,12 +109,15 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 			call.attempt++ // Rule 2.
 		}
 		call.maybeApplied = (call.maybeApplied || err.MaybeApplied) && !err.settlesAllAttempts()
+		attempts++
+		if fallsBack && time.Until(deadline) > margin && (err.Code != "overloaded" || lane.takeToken()) {
+			continue
+		}
 		// A node's error says more than another node being down.
 		if err.Code != "unreachable" || last == nil || last.Status == 0 {
 			last = err
 		}
 		tried = append(slices.DeleteFunc(tried, func(each *endpoint) bool { return each == e }), e)
-		attempts++
 		hasRetries := retry < maxRetries
 		isQuick := len(c.pool.endpoints) == 1 && err.isNodeError() && quick < quickRetries
 		pause := c.retryDelay(err, retry, len(tried), isQuick)
@@ -152,8 +166,8 @@ func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, deadline
 	}
 	if write.writes() && write.attempt == 1 {
 		for i := 0; i < 2 && c.clock.needsSample(); i++ {
-			isOK := func(r *response) bool { return r.StatusCode == http.StatusOK }
-			_, err := c.exchange(ctx, &call{method: http.MethodGet, path: "/v1/time", accepts: isOK, lane: write.lane}, e, share())
+			ask := &call{method: http.MethodGet, path: "/v1/time", accepts: isOK, lane: write.lane, clusterID: write.clusterID}
+			_, err := c.exchange(ctx, ask, e, share())
 			// A retriable error would have hit the write too. After any other, such as a proxy's refusal, it goes ahead.
 			if err != nil && err.Retriable {
 				return nil, err
@@ -198,7 +212,7 @@ func (e *Error) settlesAllAttempts() bool {
 
 type endpoint struct {
 	url        string
-	transports [laneCount]*http.Transport
+	transports [laneCount]*http.Transport // An address from the routing table has only that of the plain lane.
 
 	// The pool's mutex guards these.
 	failures int // Since it has last served a call.
@@ -209,7 +223,9 @@ type endpoint struct {
 
 func (e *endpoint) closeIdleConnections() {
 	for _, transport := range e.transports {
-		transport.CloseIdleConnections()
+		if transport != nil {
+			transport.CloseIdleConnections()
+		}
 	}
 }
 
@@ -249,6 +265,14 @@ func (p *pool) pick(preferred *endpoint, tried []*endpoint) *endpoint {
 		// Keeps other calls away until this one has been served elsewhere, and can blame the endpoint.
 		e.coolDown = later(e.coolDown, now.Add(500*time.Millisecond))
 	}
+	return e
+}
+
+// use takes the place of pick for an attempt that is routed.
+func (p *pool) use(e *endpoint) *endpoint {
+	p.mutex.Lock()
+	defer p.mutex.Unlock()
+	e.inFlight++
 	return e
 }
 

@@ -80,6 +80,8 @@ export const CLI_ENV = {
   caFile: "DYNAMOKV_CA_FILE",
   user: "DYNAMOKV_USER",
   password: "DYNAMOKV_PASSWORD",
+  /** Only the client libraries read it. */
+  routing: "DYNAMOKV_ROUTING",
   /** The same for all attempts of one backup or restore, so that each resumes the previous one. */
   job: "DYNAMOKV_JOB",
   /** The directory and listen address of the local cluster. The image sets both for `dynamokv dev`. */

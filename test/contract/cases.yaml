@@ -377,3 +377,121 @@ cases:
     calls: [get]
     steps:
       - { always: garbage, told: { maybeApplied: false } }
+
+# The cases of the section "Routing". Each has a new process, whose client reads a binding with one endpoint. That serves a
+# table of `members` scripted servers (default: 6), with three replicas. A member refuses a request for another cluster.
+# Every call must succeed. The other fields of a case are:
+#
+#   zone      the endpoint's. With it, the members are spread over zone-0, zone-1 and zone-2.
+#   key       the binding's key `routing` (default: "true"), or null if it has none
+#   variable  DYNAMOKV_ROUTING
+#   option    the client's option
+#   proxy     the application passes the endpoint itself, and the binding has another one
+#
+# The fields of a step are:
+#
+#   members        from now on, they respond with "ok", "slow", "hang up" or an error, or even to probes with "silence",
+#                  or they are "closed"
+#   table          from now on, it has these fields, or is "refused", or has "first owners down" or "unknown hosts"
+#   waitMs         waits before the calls
+#   call           the kind of its calls (default: put), each of which has its own key
+#   settles        makes calls until 64 in a row reach only this server
+#   times          instead, makes that many calls (default: 1), one after the other or `atOnce`
+#   to             the servers that each of them must reach, in order. `attempt` is the number of the last request.
+#   endpointFails  the endpoint sheds this many requests of each call
+#   atMostRouted, atMostConnections  bound the calls that begin at a member, and the connections that one has had at once
+
+routing:
+  - name: a plain call goes to the owner in the endpoint's zone, and a conditional one to the first owner
+    zone: zone-1
+    steps:
+      - { call: get, settles: owner in the zone }
+      - { call: put, times: 20, to: [owner in the zone] }
+      - { call: delete, times: 20, to: [owner in the zone] }
+      - { call: consistent get, settles: first owner }
+      - { call: conditional put, times: 20, to: [first owner] }
+
+  - name: without an owner in the zone, it goes to the first one that is reachable
+    zone: elsewhere
+    steps:
+      - { table: first owners down, settles: second owner }
+
+  - name: the option switches routing on, also for other endpoints than the binding's
+    proxy: true
+    option: true
+    variable: "false"
+    steps: [&routed { settles: first owner }]
+
+  - name: so does the variable
+    key: null
+    variable: "true"
+    steps: [*routed]
+
+  - name: routing is off for a binding without the key
+    key: null
+    steps: &unrouted
+      - { to: [endpoint] }
+      - { waitMs: 300, times: 100, to: [endpoint] }
+
+  - { name: or with other endpoints than the binding's, proxy: true, steps: *unrouted }
+  - { name: or by the variable, variable: "false", steps: *unrouted }
+  - { name: or by the option, option: false, steps: *unrouted }
+  - { name: or if every member owns every key, members: 3, steps: *unrouted }
+
+  - name: a table that is refused fails no call
+    steps: [{ table: refused }, { waitMs: 300, times: 100, to: [endpoint] }]
+
+  - name: nor does one that is malformed
+    steps: [{ table: { owners: [[99, 98]] } }, { waitMs: 300, times: 100, to: [endpoint] }]
+
+  - name: nor one whose addresses do not resolve
+    steps: [{ table: unknown hosts }, { waitMs: 300, times: 100, to: [endpoint] }]
+
+  - name: no call waits for members that have never responded
+    steps: [{ members: silence }, { waitMs: 300, times: 100, to: [endpoint] }]
+
+  - name: if all members fall silent, one call waits
+    timeoutMs: 6000
+    steps:
+      - *routed
+      - { members: silence, to: [first owner, endpoint], attempt: 2 }
+      - { times: 100, to: [endpoint] }
+
+  - name: members that refuse connections fail no call
+    steps: [*routed, { members: closed, times: 100, to: [endpoint] }]
+
+  - name: a routed attempt that may have been applied counts as an attempt, but not as a retry
+    steps:
+      - *routed
+      - members: hang up
+        endpointFails: 4
+        to: [first owner, endpoint, endpoint, endpoint, endpoint, endpoint]
+        attempt: 2
+
+  - name: a member that has failed is avoided until the next table, and then used again
+    steps:
+      - *routed
+      # Each member fails once, and once more if a table arrives meanwhile.
+      - { members: *isolated, times: 100, attempt: 1, atMostRouted: 12 }
+      - { members: ok, settles: first owner }
+
+  - name: a member that is overloaded is not avoided
+    steps: [*routed, { members: *overloaded, times: 30, to: [first owner, endpoint], attempt: 1 }]
+
+  - name: a member that is not ready, or belongs to another cluster, costs a hop
+    steps:
+      - *routed
+      - { members: { status: 421, code: misdirected_request }, to: [first owner, endpoint], attempt: 1 }
+
+  - name: a table expires, and the next one may be another cluster's
+    steps:
+      - *routed
+      - { table: { clusterId: second }, waitMs: 11000, to: [endpoint] }
+      - *routed
+
+  - name: a client opens two connections to each of 100 members
+    members: 100
+    steps:
+      - *routed
+      # One more may be on its way out, or be left over from a probe.
+      - { members: slow, times: 1000, atOnce: true, atMostConnections: 3 }

@@ -16,6 +16,7 @@ import {
 } from "../support/clients/scripted-server.ts";
 import { until } from "../support/until.ts";
 import { type Command, Driver } from "../support/clients/driver.ts";
+import { type RoutingCase, runRoutingCase } from "./routing.ts";
 
 /** Runs cases.yaml, whose header explains the fields of these types. */
 
@@ -91,7 +92,10 @@ const identity = certificate("first");
 export function describeContract(name: string, commandLine: string): void {
   describe(`the client contract: ${name}`, () => {
     const text = readFileSync(new URL("cases.yaml", import.meta.url), "utf8");
-    const { cases } = load(text, { schema: YAML11_SCHEMA }) as { cases: Case[] };
+    const { cases, routing } = load(text, { schema: YAML11_SCHEMA }) as {
+      cases: Case[];
+      routing: RoutingCase[];
+    };
     let driver: Driver;
     before(() => void (driver = new Driver(commandLine)));
     after(() => driver.close());
@@ -100,6 +104,9 @@ export function describeContract(name: string, commandLine: string): void {
       it(each.name, async () => {
         await Promise.all((each.calls ?? WRITES).map((kind) => new CaseRun(driver, each, kind).run()));
       });
+    describe("routing", () => {
+      for (const each of routing) it(each.name, () => runRoutingCase(commandLine, each));
+    });
   });
 }
 

@@ -4,6 +4,7 @@ import path from "node:path";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import type { AdminStatus } from "../../common/api/admin.ts";
+import { CLUSTER_HEADER } from "../../common/api/http.ts";
 import { Driver, DRIVERS } from "../support/clients/driver.ts";
 import { cli } from "../support/clients/run-cli.ts";
 import { eventually, until, WAIT_TIMEOUT_MS } from "../support/until.ts";
@@ -25,10 +26,11 @@ import { countTombstones } from "./tombstones.ts";
 
 /**
  * One node of three responds but cannot serve, for longer than any bounded list or budget lasts, while applications in
- * every language keep their keys busy. `LANGUAGES=Go,Java` selects some of them.
+ * every language keep their keys busy. `LANGUAGES=Go,Java` selects some of them. The clients of a cluster of five nodes
+ * route their requests, and that node is the first owner of their carts.
  */
 
-/** The drivers for three endpoints, and for one address. */
+/** The drivers for a client with every node as an endpoint, and for one with one address. */
 const LANGUAGES = {
   "Node.js": ["Node.js", "Node.js"],
   Python: ["Python", "Python with asyncio"],
@@ -39,11 +41,15 @@ const LANGUAGES = {
 interface Scene {
   readonly cluster: FaultCluster;
   readonly victim: FaultNode;
-  readonly others: readonly [FaultNode, FaultNode];
+  readonly others: readonly [FaultNode, FaultNode, ...FaultNode[]];
 }
 
 interface LongFault {
   readonly name: string;
+  /** Default: 3. */
+  readonly members?: number;
+  /** Whether the victim cannot report its status, so that `holds` gets that of another node. */
+  readonly isFrozen?: true;
   readonly disks?: Disks;
   readonly env?: FaultNode["env"];
   /** Runs before the applications start. */
@@ -56,7 +62,7 @@ interface LongFault {
   end?(scene: Scene): Promise<void> | void;
 }
 
-const hasNoPeers = ({ peers }: AdminStatus): boolean => peers.down === 2;
+const hasNoPeers = ({ peers }: AdminStatus): boolean => peers.up + peers.slow === 0;
 const heal = ({ cluster }: Scene): Promise<void> => cluster.network.heal();
 const hostsOf = (nodes: readonly FaultNode[]): string[] => nodes.map(({ host }) => host);
 
@@ -151,9 +157,27 @@ const FAULTS: readonly LongFault[] = [
     },
     holds: ({ state }) => state === "no_ring" || state === "left",
   },
+  {
+    name: "has no peers, in a cluster of five with routing",
+    members: 5,
+    inject: isolate,
+    holds: hasNoPeers,
+    end: heal,
+  },
+  {
+    name: "is frozen, in a cluster of five with routing",
+    members: 5,
+    isFrozen: true,
+    async inject({ cluster, victim, others }) {
+      victim.signal("SIGSTOP");
+      for (const node of others) await until(async () => (await cluster.status(node)).peers.down === 1);
+    },
+    holds: ({ peers }) => peers.down >= 1,
+    end: ({ victim }) => victim.signal("SIGCONT"),
+  },
 ];
 
-describe("faults: applications with default options, while one of three nodes", function () {
+describe("faults: applications with default options, while one node", function () {
   this.timeout(900_000);
   const languages = Object.entries(LANGUAGES).filter(
     ([language]) => process.env["LANGUAGES"]?.split(",").includes(language) ?? true,
@@ -168,11 +192,14 @@ describe("faults: applications with default options, while one of three nodes", 
 
   for (const [index, fault] of FAULTS.entries())
     it(fault.name, async () => {
-      const cluster = new FaultCluster({ members: 3, unjoined: 0, subnet: index + 1 }, fault.disks);
+      const cluster = new FaultCluster(
+        { members: fault.members ?? 3, unjoined: 0, subnet: index + 1 },
+        fault.disks,
+      );
       let keepFiles = true;
       try {
         await cluster.bootstrap({ DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "2000", ...fault.env });
-        const [victim, ...others] = cluster.nodes as [FaultNode, FaultNode, FaultNode];
+        const [victim, ...others] = cluster.nodes as [FaultNode, FaultNode, FaultNode, ...FaultNode[]];
         const scene = { cluster, victim, others };
         await fault.prepare?.(scene);
         await waitForConvergence(cluster, WAIT_TIMEOUT_MS);
@@ -188,14 +215,24 @@ describe("faults: applications with default options, while one of three nodes", 
     const { cluster, victim } = scene;
     const balancer = await startBalancer(cluster.nodes);
     const endpoints = cluster.nodes.map((node) => node.url("http"));
+    const routing = cluster.nodes.length > 3;
+    const keys = await Promise.all(
+      languages.map(async ([language]) => (routing ? findVictimsCart(language, scene) : language)),
+    );
     const applications = languages.map(
-      ([language, [direct, balanced]]) =>
-        new BusyApplication(language, [
-          { name: "three endpoints", driver: drivers.get(direct)!, endpoints },
-          { name: "one address", driver: drivers.get(balanced)!, endpoints: [balancer.url] },
+      ([, [direct, balanced]], i) =>
+        new BusyApplication(keys[i]!, [
+          { name: "every node", driver: drivers.get(direct)!, endpoints, ...(routing && { routing }) },
+          {
+            name: "one address",
+            driver: drivers.get(balanced)!,
+            endpoints: [balancer.url],
+            ...(routing && { routing }),
+          },
         ]),
     );
-    const holds = async (): Promise<boolean> => fault.holds(await cluster.status(victim));
+    const holds = async (): Promise<boolean> =>
+      fault.holds(await cluster.status(fault.isFrozen ? scene.others[0] : victim));
     async function inject(): Promise<number> {
       await until("the applications are busy", () => applications.every(({ isBusy }) => isBusy));
       await fault.inject(scene);
@@ -207,12 +244,27 @@ describe("faults: applications with default options, while one of three nodes", 
       const [detectedMs] = await Promise.all([inject(), ...applications.map((each) => each.run())]);
       console.log(`      the fault has lasted ${Math.round((performance.now() - detectedMs) / 1_000)} s`);
       expect(await holds(), "the fault has lasted until the end").to.equal(true);
+      if (!fault.isFrozen) await expectRoutingFollowsReadiness(scene);
     } finally {
       balancer.close();
     }
     return applications;
   }
 });
+
+/** Returns a key that begins with `prefix`, and whose cart has the victim as its first owner. */
+async function findVictimsCart(prefix: string, { cluster, victim }: Scene): Promise<string> {
+  for (let i = 0; ; i++)
+    if ((await cluster.ownersOf("carts", `${prefix} ${i}`))[0] === victim) return `${prefix} ${i}`;
+}
+
+/** A routed request bypasses the load balancer, so a node that would be taken out of it must refuse that request. */
+async function expectRoutingFollowsReadiness({ cluster, victim, others }: Scene): Promise<void> {
+  const headers = { [CLUSTER_HEADER]: (await cluster.status(others[0])).clusterId };
+  const { ok: isReady } = await fetch(`http://${victim.admin}/readyz`);
+  const { status } = await fetch(`${victim.url("http")}/v1/time`, { headers });
+  expect(status, "the status of a routed request").to.equal(isReady ? 200 : 421);
+}
 
 /** Ends the fault, prints the failed calls, and returns all that must not have happened. */
 async function judge(fault: LongFault, scene: Scene, applications: BusyApplication[]): Promise<string[]> {
@@ -226,7 +278,7 @@ async function judge(fault: LongFault, scene: Scene, applications: BusyApplicati
   const reader = new DynamoClient({ endpoints: [others[0].url("http")], timeoutMs: 30_000 });
   for (const application of applications) violations.push(...(await application.check(reader)));
   reader.close();
-  for (const name of ["three endpoints", "one address"]) {
+  for (const name of ["every node", "one address"]) {
     const tallies = applications.flatMap((application) =>
       [...application.tallies].flatMap(([client, tally]) => (client.name === name ? [tally] : [])),
     );
@@ -234,7 +286,7 @@ async function judge(fault: LongFault, scene: Scene, applications: BusyApplicati
     const summary = `${name}: ${failures.length} of ${tallies.reduce((sum, { calls }) => sum + calls, 0)} calls failed`;
     const examples = [...new Set(failures)].slice(0, 5);
     console.log([`      ${summary}`, ...examples].join("\n        "));
-    if (failures.length > 0 && name === "three endpoints") violations.push(summary);
+    if (failures.length > 0 && name === "every node") violations.push(summary);
   }
   return violations;
 }

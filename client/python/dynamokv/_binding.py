@@ -14,9 +14,15 @@ _PASSWORD_REFRESH_SECONDS = 1.0
 def find_binding(name: str | None, overrides: Mapping[str, Any]) -> dict[str, Any]:
     """Returns DynamoClient arguments from a service binding (servicebinding.io), or else from DYNAMOKV_* variables.
 
-    The binding's CA does not apply if `overrides` replaces its endpoints with http ones.
+    The binding's CA does not apply if `overrides` replaces its endpoints with http ones. Its key `routing` does not apply
+    to any other endpoints, and DYNAMOKV_ROUTING overrides that key.
     """
     found = _find(name)
+    variable = os.environ.get("DYNAMOKV_ROUTING", "")
+    if variable not in ("", "true", "false"):
+        raise DynamoError(f"DYNAMOKV_ROUTING must be true or false, not {variable!r}", "invalid_argument")
+    if variable or "endpoints" in overrides:
+        found["routing"] = variable == "true"
     if "endpoints" not in overrides:
         return {**found, **overrides}
     given = overrides["endpoints"]
@@ -62,6 +68,7 @@ def _read_binding(directory: Path) -> dict[str, Any]:
         "ca_file": str(ca_file) if ca_file.exists() else None,
         "user": _read_field(directory, "username"),
         "password": _password_reader(directory),
+        "routing": _read_field(directory, "routing") == "true",
     }
 
 

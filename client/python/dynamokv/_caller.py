@@ -19,6 +19,7 @@ from ._endpoints import Endpoint, EndpointPool
 from ._error import DynamoError
 from ._options import ClientOptions, check_options
 from ._queue import CallQueue
+from ._router import Route, Router
 from ._runtime import CaFile, Request, Response, Runtime, Stop, Watchdog
 
 MIN_ATTEMPT_S = 0.05
@@ -95,8 +96,12 @@ class Caller:
         # The Authorization headers with the current and the previous password.
         self._credentials: list[dict[str, str]] = []
         urls = [endpoints] if isinstance(endpoints, str) else list(endpoints)
-        self._pool = EndpointPool([Endpoint(url, has_ca="ca_file" in options) for url in urls], self.runtime,
-                                  lambda: {**self._auth_headers()[0], **self._headers()})
+        configured = [Endpoint(url, has_ca="ca_file" in options) for url in urls]
+        self._pool = EndpointPool(configured, self.runtime, self._probe_headers)
+        self._router: Router | None = None
+        if options.get("routing") and self.retries > 0 and not any(each.url.path for each in configured):
+            self._router = Router(configured, self.runtime, self._probe_headers,
+                                  partial(self.call, Call("GET", "/v1/ring", {}, {})))
         self.clone: Callable[[], Caller] = partial(Caller, urls, create_runtime, given)
         self._clock = ClusterClock()
         # By request ID, the stamps of writes that failed before any node had reported the cluster time.
@@ -172,22 +177,26 @@ class Caller:
         chooses_stamp = is_write and first_sent_ms is None
         wall_ms = first_sent_ms if self._wall_stamps.get(request_id) == first_sent_ms else None
         restamps = quick_retries = 0
+        # Watches and leases, which have the other budget, are not routed.
+        router = self._router if budget is self.budget else None
         while True:
-            endpoint = self._pool.pick(call.preferred, tried)
+            route = router.route(call.path, call.query, call.headers) if router else None
+            router = None  # only the first attempt is routed
+            endpoint = route.endpoint if route else self._pool.pick(call.preferred, tried)
             is_sent = False
             try:
                 if chooses_stamp and attempt == 1:
-                    await self._learn_time(endpoint, tried, deadline, stop)
+                    await self._learn_time(endpoint, route, tried, deadline, stop)
                     first_sent_ms = self._clock.now_ms()
                 elif wall_ms is not None:
-                    await self._learn_time(endpoint, tried, deadline, stop)
+                    await self._learn_time(endpoint, route, tried, deadline, stop)
                     first_sent_ms, wall_ms = self._clock.from_wall_ms(wall_ms), None
                 if first_sent_ms is not None:
                     headers["X-Dynamo-First-Sent-Ms"] = str(first_sent_ms)
                 if is_write and attempt > 1:
                     headers["X-Dynamo-Attempt"] = str(attempt)
                 is_sent = True
-                response = await self._attempt(replace(call, headers=headers), endpoint, tried, deadline, stop)
+                response = await self._attempt(replace(call, headers=headers), endpoint, route, tried, deadline, stop)
                 _blame(node_errors, endpoint, budget)
                 return Result(response.status, response.headers, response.body, endpoint, request_id, first_sent_ms,
                               maybe_applied)
@@ -210,6 +219,9 @@ class Caller:
                 context = error.context or context
                 error.maybe_applied, error.context = maybe_applied, context
                 error.request_id, error.first_sent_ms = request_id, first_sent_ms
+                falls_back = route is not None and route.record(error) and time.monotonic() < last_start
+                if falls_back and (error.code != "overloaded" or budget.take()):
+                    continue
                 if not is_sent and first_sent_ms is None and len(self._wall_stamps) < _MAX_WALL_STAMPS:
                     # Stamp the unsent write, because a busy key could refuse a repetition without a stamp. The wall
                     # clock may be far off, so the repetition converts this stamp to cluster time.
@@ -239,9 +251,13 @@ class Caller:
                     raise response_error from error
                 if _is_node_error(error) and not _is_unavailable(error):
                     node_errors.append((endpoint, not is_free))
+            finally:
+                if route is not None:
+                    route.release()
             await self.runtime.sleep(delay, stop)
 
-    async def _learn_time(self, endpoint: Endpoint, tried: Sequence[Endpoint], deadline: float, stop: Stop) -> None:
+    async def _learn_time(self, endpoint: Endpoint, route: Route | None, tried: Sequence[Endpoint], deadline: float,
+                          stop: Stop) -> None:
         """Fetches the cluster time from the endpoint that is about to get the write, so it fails only if that would.
 
         If the request is refused, as by a proxy, the write goes ahead, and its response has the time.
@@ -249,13 +265,13 @@ class Caller:
         try:
             for _ in range(_MAX_TIME_REQUESTS):
                 if self._clock.needs_sample():
-                    await self._attempt(Call("GET", "/v1/time", {}, {}), endpoint, tried, deadline, stop)
+                    await self._attempt(Call("GET", "/v1/time", {}, {}), endpoint, route, tried, deadline, stop)
         except DynamoError as error:
             if error.retriable or error.status is None:
                 raise
 
-    async def _attempt(self, call: Call, endpoint: Endpoint, tried: Sequence[Endpoint], deadline: float,
-                       stop: Stop) -> Response:
+    async def _attempt(self, call: Call, endpoint: Endpoint, route: Route | None, tried: Sequence[Endpoint],
+                       deadline: float, stop: Stop) -> Response:
         timeout = max(0.001, deadline - time.monotonic())
         watchdog = None
         if len(tried) < self.retries:
@@ -268,7 +284,7 @@ class Caller:
         parameters = {**call.query, "timeout_ms": max(1, int(950 * timeout))}
         query = "&".join(f"{name}={'true' if value is True else value}" for name, value in parameters.items()
                          if value is not None and value is not False)
-        headers = {**self._headers(), **call.headers}
+        headers = {**self._headers(), **call.headers, **(route.headers if route else {})}
         sent_at = time.monotonic()
         end = sent_at + timeout + call.wait
         try:
@@ -294,6 +310,9 @@ class Caller:
         if error is not None:
             raise error
         return response
+
+    def _probe_headers(self) -> dict[str, str]:
+        return {**self._auth_headers()[0], **self._headers()}
 
     def _auth_headers(self) -> list[dict[str, str]]:
         """Returns the headers with the current password, followed by those with the previous one, if any."""

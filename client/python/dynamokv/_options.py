@@ -21,6 +21,7 @@ class ClientOptions(CallOptions, total=False):
     ca_file: str | None
     user: str | None
     password: str | Callable[[], str]
+    routing: bool
 
 
 class ListOptions(CallOptions, total=False):
@@ -145,7 +146,8 @@ class DeleteRangeOptions(ListOptions, total=False):
     pw: int | None
 
 
-_FLAGS = ("consistent", "atomic", "if_absent", "if_new", "if_exists", "reverse", "all", "include_items", "values")
+_FLAGS = ("consistent", "atomic", "if_absent", "if_new", "if_exists", "reverse", "all", "include_items", "values",
+          "routing")
 _FOR_VALUES_ONLY = ("if_match", "if_absent", "context", "consistent", "atomic")
 
 

@@ -92,10 +92,11 @@ async function run(command: Command, { client, cancellation, lastError }: State)
   }
 }
 
-function connect({ endpoints, binding, timeoutMs, caFile, user, password }: Command): DynamoClient {
+function connect({ endpoints, binding, timeoutMs, routing, caFile, user, password }: Command): DynamoClient {
   const options = {
     ...(endpoints.length > 0 && { endpoints }),
     ...(timeoutMs !== undefined && { timeoutMs }),
+    ...(routing !== undefined && { routing }),
     ...(caFile !== undefined && { ca: readFileSync(caFile, "utf8") }),
     ...(user !== undefined && { user, password }),
   };

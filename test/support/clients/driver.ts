@@ -22,6 +22,7 @@ export interface Command {
   /** The client reads the service binding although it has `endpoints`, which replace the binding's. */
   readonly binding?: boolean;
   readonly timeoutMs?: number | undefined;
+  readonly routing?: boolean | undefined;
   readonly caFile?: string | undefined;
   readonly user?: string;
   readonly password?: string;

@@ -27,7 +27,7 @@ describe("findBinding", () => {
     });
     const { password, ca, ...found } = find();
     expect(ca!()).to.equal("PEM");
-    expect(found).to.deep.equal({ endpoints: ["https://demo:8080"], user: "shop" });
+    expect(found).to.deep.equal({ endpoints: ["https://demo:8080"], user: "shop", routing: false });
     expect((password as () => string)()).to.equal("secret");
   });
 
@@ -44,6 +44,7 @@ describe("findBinding", () => {
       endpoints: ["a:1", "b:2"],
       ca: undefined,
       user: "shop",
+      routing: false,
       password: "secret",
     });
     expect(() => find()).to.throw("no DynamoKV service binding found, and DYNAMOKV_ENDPOINTS is not set");

@@ -179,31 +179,6 @@ describe("DynamoClient: retries", () => {
     expect(server.connections).to.equal(3);
   });
 
-  it("with routing, sends plain requests to the endpoint's zone, and conditional ones to the first owner", async () => {
-    const zones = ["far", "near"];
-    const owners = await Promise.all(
-      zones.map((zone) => serve(({ method }) => (method === "GET" ? oneValue(zone) : written))),
-    );
-    const members = owners.map(({ endpoint }, i) => ({
-      address: new URL(endpoint).host,
-      zone: zones[i],
-      reachable: true,
-    }));
-    const body = JSON.stringify({ partitions: 1, zone: "near", members, owners: [[0, 1]] });
-    const seed = await serve(({ target }) =>
-      target.startsWith("/v1/ring") ? { status: 200, body } : oneValue("seed"),
-    );
-    const client = connect({ routing: true }, seed.endpoint);
-    while ((await client.get("b", "k")).text() === "seed");
-    await client.get("b", "k", { consistent: true });
-    await client.putBlind("b", "k", "v", { ifAbsent: true });
-    await client.delete("b", "k");
-    expect(owners.map(({ requests }) => requests.map(({ method }) => method))).to.deep.equal([
-      ["GET", "PUT"],
-      ["GET", "DELETE"],
-    ]);
-  });
-
   it("with routing, prefers none of the zones that its endpoints are in", async () => {
     const first = await serve(() => oneValue("first"));
     const second = await serve(() => oneValue("second"));
@@ -212,29 +187,10 @@ describe("DynamoClient: retries", () => {
       zone: `zone-${i}`,
       reachable: true,
     }));
-    const table = { partitions: 1, zone: "zone-1", members, owners: [[0, 1]] };
+    const table = { clusterId: "c", replicas: 1, zone: "zone-1", members, owners: [[0, 1]] };
     const client = connect({ routing: true }, first.endpoint, second.endpoint);
     client.ring = async () => table as never;
-    await client.get("b", "k");
+    while (!first.requests.some(({ headers }) => "x-dynamo-cluster" in headers)) await client.get("b", "k");
     for (let i = 0; i < 2; i++) expect((await client.get("b", "k")).text()).to.equal("first");
-  });
-
-  it("with routing, sends requests to the key's owners, and elsewhere while they are down", async () => {
-    const owner = await serve(() => oneValue("from owner"));
-    const table = {
-      partitions: 8,
-      members: [{ id: "x", address: owner.endpoint.slice("http://".length), zone: "", reachable: true }],
-      owners: Array.from({ length: 8 }, () => [0]),
-    };
-    const other = await serve((request) =>
-      request.target.startsWith("/v1/ring")
-        ? { status: 200, body: JSON.stringify(table) }
-        : oneValue("from other"),
-    );
-    const client = connect({ routing: true }, other.endpoint);
-    let text: string | undefined;
-    while (text !== "from owner") text = (await client.get("b", "k")).text();
-    await owner.stop();
-    expect((await client.get("b", "k")).text()).to.equal("from other");
   });
 });

@@ -23,6 +23,7 @@ type command struct {
 	Client, Call, Bucket, Key, Value          string
 	CAFile, User, Password                    string
 	Binding                                   bool
+	Routing                                   *bool
 	Endpoints                                 []string
 	TimeoutMs, HoldMs, TTLSeconds, Times      int
 	Context, IfMatch                          *string
@@ -79,6 +80,9 @@ func newState(c command) (s *state, err error) {
 	}
 	if len(c.Endpoints) > 0 {
 		s.config.Endpoints = c.Endpoints
+	}
+	if c.Routing != nil {
+		s.config.Routing = c.Routing
 	}
 	s.config.Timeout = time.Duration(c.TimeoutMs) * time.Millisecond
 	s.cancelable, s.cancel = context.WithCancel(context.Background())

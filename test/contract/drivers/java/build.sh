@@ -18,7 +18,7 @@ MAVEN_OPTS="$light ${MAVEN_OPTS:-}" mvn --batch-mode --quiet --file client/java 
 MAVEN_OPTS="$light ${MAVEN_OPTS:-}" mvn --batch-mode --quiet --file client/java dependency:copy \
   -Dartifact=com.fasterxml.jackson.core:jackson-annotations:2.21 -DoutputDirectory="$PWD/$files/test-lib"
 cp -R client/java/target/classes "$files/classes"
-javac -cp "$files/classes:$files/lib/*" -d "$files/driver" test/contract/drivers/java/Driver.java
+javac --release 17 -cp "$files/classes:$files/lib/*" -d "$files/driver" test/contract/drivers/java/Driver.java
 
 cat >"$driver" <<SCRIPT
 #!/bin/sh

@@ -24,9 +24,10 @@ const THINK_MS = 400;
 const ANSWERS = ["precondition_failed", "lease_held", "outcome_unknown"];
 
 export interface AppClient {
-  readonly name: "three endpoints" | "one address";
+  readonly name: "every node" | "one address";
   readonly driver: Driver;
   readonly endpoints: readonly string[];
+  readonly routing?: boolean;
 }
 
 /** The calls of one client that began after the fault had been detected. */
@@ -205,8 +206,8 @@ export class BusyApplication {
     return reply;
   }
 
-  #identify({ name, endpoints }: AppClient): Pick<Command, "client" | "endpoints"> {
-    return { client: `${this.#key}, ${name}`, endpoints };
+  #identify({ name, endpoints, routing }: AppClient): Pick<Command, "client" | "endpoints" | "routing"> {
+    return { client: `${this.#key}, ${name}`, endpoints, routing };
   }
 
   #nextToken(): string {

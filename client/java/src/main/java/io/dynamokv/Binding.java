@@ -15,8 +15,9 @@ import okhttp3.Credentials;
  *
  * @param caFile null if there is none
  * @param login reads the present value of the Authorization header, which is null if there is none
+ * @param routing whether to route requests, as long as the client uses these endpoints
  */
-record Binding(List<String> endpoints, Path caFile, Supplier<String> login) {
+record Binding(List<String> endpoints, Path caFile, Supplier<String> login, boolean routing) {
   /** The name is that of the binding's directory, or null for the only one. */
   static Binding find(String name) {
     String root = variable("SERVICE_BINDING_ROOT");
@@ -31,7 +32,16 @@ record Binding(List<String> endpoints, Path caFile, Supplier<String> login) {
     return new Binding(
         Arrays.stream(endpoints.split(",")).map(String::strip).toList(),
         caFile == null ? null : Path.of(caFile),
-        () -> basic(variable("DYNAMOKV_USER"), variable("DYNAMOKV_PASSWORD")));
+        () -> basic(variable("DYNAMOKV_USER"), variable("DYNAMOKV_PASSWORD")),
+        false);
+  }
+
+  /** DYNAMOKV_ROUTING, which overrides a binding. Null if it is not set. */
+  static Boolean routingVariable() {
+    String text = variable("DYNAMOKV_ROUTING");
+    if (text == null) return null;
+    if (text.equals("true") || text.equals("false")) return Boolean.valueOf(text);
+    throw new IllegalStateException("DYNAMOKV_ROUTING must be true or false, not \"" + text + "\"");
   }
 
   static String basic(String user, String password) {
@@ -56,7 +66,8 @@ record Binding(List<String> endpoints, Path caFile, Supplier<String> login) {
     return new Binding(
         List.of(uri),
         Files.exists(caFile) ? caFile : null,
-        () -> basic(read(directory, "username"), read(directory, "password")));
+        () -> basic(read(directory, "username"), read(directory, "password")),
+        "true".equals(read(directory, "routing")));
   }
 
   private static String read(Path directory, String file) {

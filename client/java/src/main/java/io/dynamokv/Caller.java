@@ -27,6 +27,8 @@ final class Caller {
   private static final int MAX_RESTAMPS = 3;
   private static final int MAX_TIME_REQUESTS = 2;
   private static final long MIN_ATTEMPT_MS = 50;
+  private static final long TABLE_TIMEOUT_MS = 5_000;
+  private static final long PROBE_MS = 2_000;
   private static final long MIN_BACKOFF_MS = 20;
   private static final long MAX_BACKOFF_MS = 1_000;
   private static final double TOKENS_PER_CALL = 0.1;
@@ -37,6 +39,8 @@ final class Caller {
 
   private final Endpoints endpoints;
   private final Connections connections;
+  /** Null without routing. */
+  private final Router router;
   private final ClusterClock clock = new ClusterClock();
   private final Map<Call.Kind, CallQueue> queues = new EnumMap<>(Call.Kind.class);
   private final Map<Call.Kind, RetryBudget> budgets = new EnumMap<>(Call.Kind.class);
@@ -56,6 +60,26 @@ final class Caller {
     this.queueTimeoutMs = queueTimeoutMs;
     login = binding.login();
     authorization = login.get();
+    router = binding.routing() ? Router.create(endpoints.urls, this::fetchTable, this::probe) : null;
+  }
+
+  private JsonObject fetchTable() {
+    var call = new Call<>("GET", "/v1/ring", Map.of(), Headers.of(), null, Reply::json);
+    call.timeoutMs = TABLE_TIMEOUT_MS;
+    return execute(call);
+  }
+
+  private boolean probe(Router.Route route) {
+    var call = new Call<>("HEAD", "/v1/time", Map.of(), Headers.of(), null, reply -> reply.status() == 200);
+    // An attempt gets half of this.
+    call.timeoutMs = 2 * PROBE_MS;
+    var run = new Run<>(call);
+    run.route = route;
+    try {
+      return run.attempt(call, route.endpoint());
+    } catch (Failure failure) {
+      return false;
+    }
   }
 
   /** Throws DynamoException. A call that has failed can be passed again, and then continues its attempts. */
@@ -134,6 +158,8 @@ final class Caller {
     private int attempts;
     private boolean maybeApplied;
     private Failure lastWithReply;
+    /** Null unless the present attempt is routed. */
+    private Router.Route route;
 
     Run(Call<T> call) {
       this.call = call;
@@ -145,7 +171,9 @@ final class Caller {
     T finish() {
       budget.add(TOKENS_PER_CALL);
       for (int restamps = 0; ; ) {
-        String endpoint = endpoints.pick(call.preferred, tried, attemptMs());
+        boolean mayRoute = router != null && call.kind == Call.Kind.ORDINARY && attempts + restamps == 0;
+        route = mayRoute ? router.route(call) : null;
+        String endpoint = route != null ? route.endpoint() : endpoints.pick(call.preferred, tried, attemptMs());
         try {
           // Rule 3.
           if (call.isWrite() && call.attempt == 1) call.firstSentMs = clusterTimeMs(endpoint);
@@ -162,11 +190,15 @@ final class Caller {
           // Rules 2 and 9.
           if (failure.maybeApplied) call.attempt++;
           maybeApplied = !failure.rejectsAllAttempts() && (maybeApplied || failure.maybeApplied);
-          if (failure.reply != null) lastWithReply = failure;
           attempts++;
+          boolean fallsBack = route != null && router.record(route, failure.code, failure.isRetriable());
+          if (fallsBack && hasTimeAfter(0) && (!failure.code.equals("overloaded") || budget.add(-1))) continue;
+          if (failure.reply != null) lastWithReply = failure;
           tried.remove(endpoint);
           tried.add(endpoint);
           if (!awaitRetry(failure, endpoint)) throw toException(failure);
+        } finally {
+          if (route != null) router.release(route);
         }
       }
     }
@@ -286,6 +318,7 @@ final class Caller {
           .method(request.method, request.body == null ? null : RequestBody.create(request.body))
           .headers(request.headers)
           .header("X-Dynamo-Request-Id", call.id);
+      if (route != null) http.header("X-Dynamo-Cluster", route.clusterId());
       if (sentLogin != null) http.header("Authorization", sentLogin);
       if (request.isWrite()) http.header("X-Dynamo-Attempt", Integer.toString(request.attempt));
       if (request.firstSentMs != null) http.header("X-Dynamo-First-Sent-Ms", request.firstSentMs.toString());

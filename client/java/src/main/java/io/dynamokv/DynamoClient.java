@@ -39,7 +39,9 @@ public final class DynamoClient implements AutoCloseable {
     boolean hasCa = builder.caFile != null;
     // A binding has a CA whether the application wants it or not, so it does not rule out the application's endpoints.
     boolean allowsHttp = !hasCa || (builder.isCaFromBinding && !builder.areEndpointsFromBinding);
-    var settings = new Binding(Endpoints.parse(builder.endpoints, hasCa, allowsHttp), builder.caFile, builder.login);
+    boolean routing = builder.routing != null ? builder.routing : builder.bindingRoutes && builder.areEndpointsFromBinding;
+    var settings =
+        new Binding(Endpoints.parse(builder.endpoints, hasCa, allowsHttp), builder.caFile, builder.login, routing);
     caller = new Caller(settings, builder.maxConcurrency, builder.queueTimeoutMs);
     timeoutMs = builder.timeoutMs;
   }
@@ -226,6 +228,9 @@ public final class DynamoClient implements AutoCloseable {
     private Supplier<String> login = () -> null;
     private boolean areEndpointsFromBinding;
     private boolean isCaFromBinding;
+    private boolean bindingRoutes;
+    /** Null unless the application or DYNAMOKV_ROUTING has decided. */
+    private Boolean routing;
     private long timeoutMs = 5_000;
     private int maxConcurrency = 64;
     private long queueTimeoutMs = 30_000;
@@ -254,6 +259,8 @@ public final class DynamoClient implements AutoCloseable {
       login = binding.login();
       areEndpointsFromBinding = true;
       isCaFromBinding = true;
+      bindingRoutes = binding.routing();
+      if (routing == null) routing = Binding.routingVariable();
       return this;
     }
 
@@ -297,6 +304,16 @@ public final class DynamoClient implements AutoCloseable {
     public Builder maxConcurrency(int calls) {
       if (calls < 1) throw new IllegalArgumentException("maxConcurrency must be at least 1, not " + calls);
       maxConcurrency = calls;
+      return this;
+    }
+
+    /**
+     * Sends a call straight to an owner of its key, at the address that the node advertises, and falls back to the
+     * endpoints. It has no effect if an endpoint has a path. It is off by default. After {@link #binding()}, the default
+     * is {@code DYNAMOKV_ROUTING}, or else the binding's key {@code routing}, unless you replace its endpoints.
+     */
+    public Builder routing(boolean isOn) {
+      routing = isOn;
       return this;
     }
 

@@ -96,16 +96,16 @@ final class Endpoints {
   }
 
   synchronized void markUp(String url) {
-    health.put(url, new Health());
+    health.replace(url, new Health());
   }
 
   /** Records a response that does not show whether the endpoint can serve a call. */
   synchronized void markResponsive(String url) {
-    health.get(url).isSilent = false;
+    healthOf(url).isSilent = false;
   }
 
   synchronized void markDown(String url, boolean isSilent) {
-    Health state = health.get(url);
+    Health state = healthOf(url);
     long doubledMs = MIN_COOLDOWN_MS << Math.min(state.failures++, 16);
     state.cooldownUntilMs = monotonicMs() + Math.min(MAX_COOLDOWN_MS, doubledMs);
     state.isSilent = isSilent;
@@ -113,7 +113,12 @@ final class Endpoints {
 
   /** Whether the endpoint has been marked down since it last served a call. */
   synchronized boolean isSuspect(String url) {
-    return health.get(url).failures > 0;
+    return healthOf(url).failures > 0;
+  }
+
+  /** Nothing is remembered of an address from the routing table, for which Router has its own rules. */
+  private Health healthOf(String url) {
+    return health.containsKey(url) ? health.get(url) : new Health();
   }
 
   /** Whether a retry can go to an endpoint that is not suspect. In an overload, all of them can be. */

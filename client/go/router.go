@@ -1,0 +1,225 @@
+package dynamokv
+
+// This file implements the section "Routing" of docs/reference/client-contract.md.
+
+import (
+	"cmp"
+	"context"
+	"crypto/md5"
+	"encoding/binary"
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	tableRefresh     = 5 * time.Second
+	slowTableRefresh = time.Minute // For a cluster in which every node owns every key.
+	maxTableAge      = 10 * time.Second
+	probeTimeout     = 2 * time.Second
+	// The members share this many attempts in flight equally, which bounds the client's connections.
+	maxRouted = 200
+)
+
+var pathOfKey = regexp.MustCompile(`^/v1/(?:kv|items)/([^/]+)/([^/]+)`)
+
+type memberState int
+
+const (
+	unknown   memberState = iota
+	suspended             // It is being probed, or has failed. The next table makes it unknown again.
+	ready
+)
+
+type member struct {
+	*endpoint
+	state  memberState
+	routed int // The attempts in flight.
+}
+
+// A router sends a call's first attempt straight to an owner of its key, which saves a hop. No call waits for the table
+// or for a probe.
+type router struct {
+	client *Client
+	caFile string
+	// It ends when the client is closed.
+	ctx  context.Context
+	stop context.CancelFunc
+
+	mutex              sync.Mutex
+	refreshAt, expires time.Time
+	clusterID          string
+	members            map[string]*member // By address.
+	// For each partition, its first reachable owner, and the one for plain requests. Either may be nil.
+	first, nearest []*member
+}
+
+// A route is where one attempt goes. It must be passed to finish.
+type route struct {
+	*member
+	clusterID string
+}
+
+type routingTable struct {
+	ClusterID, Zone string
+	Replicas        int
+	Members         []struct {
+		Address, Zone string
+		Reachable     bool
+	}
+	Owners [][]uint
+}
+
+// newRouter returns nil if an endpoint has a path, and so is a proxy's, or if FIPS mode forbids MD5.
+func newRouter(c *Client, caFile string) *router {
+	hasPath := func(e *endpoint) bool { return strings.Count(e.url, "/") > 2 }
+	if _, err := md5.New().Write([]byte{0}); err != nil || slices.ContainsFunc(c.pool.endpoints, hasPath) {
+		return nil
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	return &router{client: c, caFile: caFile, ctx: ctx, stop: stop}
+}
+
+// route returns nil if the call should start at the configured endpoints.
+func (r *router) route(call *call) *route {
+	names := pathOfKey.FindStringSubmatch(call.path)
+	if names == nil {
+		return nil
+	}
+	bucket, _ := url.PathUnescape(names[1])
+	key, _ := url.PathUnescape(names[2])
+	position := md5.Sum(append(binary.AppendUvarint(nil, uint64(len(bucket))), bucket+key...))
+
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	now := time.Now()
+	if now.After(r.refreshAt) {
+		r.refreshAt = now.Add(tableRefresh)
+		go r.refresh()
+	}
+	if now.After(r.expires) {
+		return nil
+	}
+	owners := r.nearest
+	// Every node would forward a conditional request to the first owner.
+	if call.header.Get("If-Match") != "" || call.header.Get("If-None-Match") == "*" || call.query.Get("consistent") == "true" {
+		owners = r.first
+	}
+	m := owners[int(binary.BigEndian.Uint16(position[:]))*len(owners)>>16]
+	if m != nil && m.state == unknown {
+		m.state = suspended
+		go r.probe(route{m, r.clusterID})
+	}
+	if m == nil || m.state != ready || m.routed >= max(1, maxRouted/len(r.members)) {
+		return nil
+	}
+	m.routed++
+	return &route{m, r.clusterID}
+}
+
+// finish ends an attempt, and reports whether its call should go on to the configured endpoints.
+func (r *router) finish(to *route, err *Error, isAbandoned bool) bool {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	to.routed--
+	switch {
+	case err == nil || isAbandoned || err.Code == "stamp_refused":
+		return false
+	case err.Code == "overloaded":
+		return true // The member stays in use, because forwarding would only add to an overload.
+	case !err.Retriable && err.Code != "misdirected_request" && err.Code != "invalid_response":
+		return false
+	case err.Code == "timeout":
+		// If the path to all members is cut, calls must not find that out by waiting for each of them.
+		for _, other := range r.members {
+			if other.state == ready {
+				other.state = unknown
+			}
+		}
+	}
+	to.state = suspended
+	return true
+}
+
+func (r *router) probe(to route) {
+	probe := &call{method: http.MethodHead, path: "/v1/time", accepts: isOK, clusterID: to.clusterID}
+	if _, err := r.client.exchange(r.ctx, probe, to.endpoint, probeTimeout); err == nil {
+		r.mutex.Lock()
+		defer r.mutex.Unlock()
+		to.state = ready
+	}
+}
+
+func (r *router) refresh() {
+	var table routingTable
+	response, err := r.client.send(r.ctx, &call{method: http.MethodGet, path: "/v1/ring", accepts: isOK})
+	isValid := err == nil && json.Unmarshal(response.body, &table) == nil && len(table.Owners) > 0
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	switch {
+	case !isValid:
+		// Calls work without a table. If the endpoints are really failing, the calls report that.
+		r.expires = time.Time{}
+	case len(table.Members) <= table.Replicas:
+		r.expires, r.refreshAt = time.Time{}, time.Now().Add(slowTableRefresh)
+	default:
+		r.install(table)
+	}
+}
+
+// install needs the mutex. The connections to a member that has left close when they have been idle for long enough.
+func (r *router) install(table routingTable) {
+	configured := r.client.pool.endpoints
+	scheme, _, _ := strings.Cut(configured[0].url, "://")
+	members, zones := map[string]*member{}, map[string]bool{table.Zone: true}
+	for _, each := range table.Members {
+		address := scheme + "://" + each.Address
+		if _, err := url.Parse(address); err != nil || each.Address == "" {
+			continue
+		}
+		i := slices.IndexFunc(configured, func(e *endpoint) bool { return e.url == address })
+		m := r.members[each.Address]
+		switch {
+		case m == nil && i >= 0:
+			m = &member{endpoint: configured[i]}
+		case m == nil:
+			m = &member{endpoint: &endpoint{url: address}}
+			m.transports[plainLane] = newTransport(r.caFile, max(1, maxRouted/len(table.Members)))
+		case m.state == suspended:
+			m.state = unknown
+		}
+		members[each.Address] = m
+		zones[each.Zone] = zones[each.Zone] || i >= 0
+	}
+	r.first, r.nearest = nil, nil
+	for _, indexes := range table.Owners {
+		var first, nearby *member
+		for _, i := range indexes {
+			if i < uint(len(table.Members)) && table.Members[i].Reachable {
+				m := members[table.Members[i].Address]
+				first = cmp.Or(first, m)
+				if zones[table.Members[i].Zone] {
+					nearby = cmp.Or(nearby, m)
+				}
+			}
+		}
+		r.first, r.nearest = append(r.first, first), append(r.nearest, cmp.Or(nearby, first))
+	}
+	r.members, r.clusterID, r.expires = members, table.ClusterID, time.Now().Add(maxTableAge)
+}
+
+func (r *router) close() {
+	r.stop()
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	for _, m := range r.members {
+		m.closeIdleConnections()
+	}
+}
+
+func isOK(r *response) bool { return r.StatusCode == http.StatusOK }

@@ -1,0 +1,197 @@
+package io.dynamokv;
+
+import static io.dynamokv.ClusterClock.monotonicMs;
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+
+import com.google.gson.JsonElement;
+import com.google.gson.JsonObject;
+import java.net.URLDecoder;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.function.Predicate;
+import java.util.function.Supplier;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import okhttp3.HttpUrl;
+
+/**
+ * Sends a call's first attempt straight to an owner of its key, which saves a hop. The rules are under "Routing" in
+ * docs/reference/client-contract.md. No call waits for the table or for a probe.
+ */
+final class Router {
+  private static final long REFRESH_MS = 5_000;
+  /** For a cluster in which every node owns every key. */
+  private static final long SLOW_REFRESH_MS = 60_000;
+  private static final long MAX_TABLE_AGE_MS = 10_000;
+  /** The members share this many attempts in flight equally, which bounds the client's connections. */
+  private static final int MAX_ROUTED = 200;
+  private static final Pattern KEY_PATH = Pattern.compile("/v1/(?:kv|items)/([^/?]+)/([^/?]+)");
+
+  /** A suspended member is being probed, or has failed. The next table makes it unknown again. */
+  private enum State { UNKNOWN, SUSPENDED, READY }
+
+  private static final class Member {
+    State state = State.UNKNOWN;
+    int inFlight;
+  }
+
+  /** Where one attempt goes. */
+  record Route(String endpoint, String clusterId, Member member) {}
+
+  /** A partition's first reachable owner, and the one for plain requests. Both are null if there is none. */
+  private record Owners(Route first, Route nearest) {}
+
+  private final List<String> endpoints;
+  private final Supplier<JsonObject> load;
+  private final Predicate<Route> probe;
+  private final MessageDigest md5;
+  /** By endpoint. */
+  private Map<String, Member> members = Map.of();
+  /** By partition. Empty without a table. */
+  private List<Owners> owners = List.of();
+  private long expiresMs;
+  private long refreshAtMs = Long.MIN_VALUE;
+
+  /**
+   * Returns null if an endpoint has a path, and so is a proxy's, or if FIPS mode forbids MD5.
+   *
+   * @param endpoints the configured ones. The first one's scheme also applies to the table's addresses.
+   * @param load fetches the table from them
+   * @param probe tells whether a member accepts a trivial request
+   */
+  static Router create(List<String> endpoints, Supplier<JsonObject> load, Predicate<Route> probe) {
+    if (endpoints.stream().anyMatch(url -> !HttpUrl.get(url).encodedPath().equals("/"))) return null;
+    try {
+      return new Router(endpoints, load, probe, MessageDigest.getInstance("MD5"));
+    } catch (NoSuchAlgorithmException forbidden) {
+      return null;
+    }
+  }
+
+  private Router(List<String> endpoints, Supplier<JsonObject> load, Predicate<Route> probe, MessageDigest md5) {
+    this.endpoints = endpoints;
+    this.load = load;
+    this.probe = probe;
+    this.md5 = md5;
+  }
+
+  /** Returns null if the call should start at the configured endpoints. Any other result must be released. */
+  synchronized Route route(Call<?> call) {
+    Matcher names = KEY_PATH.matcher(call.target);
+    if (!names.lookingAt()) return null;
+    if (monotonicMs() >= refreshAtMs) {
+      refreshAtMs = monotonicMs() + REFRESH_MS;
+      inBackground(this::refresh);
+    }
+    if (owners.isEmpty() || monotonicMs() >= expiresMs) return null;
+    Owners ofKey = owners.get(position(decode(names.group(1)), decode(names.group(2))) * owners.size() >> 16);
+    // Every node would forward a conditional request to the first owner.
+    boolean isConditional = call.headers.get("If-Match") != null || "*".equals(call.headers.get("If-None-Match"))
+        || call.target.contains("consistent=true&");
+    Route route = isConditional ? ofKey.first : ofKey.nearest;
+    if (route == null) return null;
+    Member member = route.member;
+    if (member.state == State.UNKNOWN) {
+      member.state = State.SUSPENDED;
+      inBackground(() -> {
+        if (probe.test(route)) markReady(member);
+      });
+    }
+    if (member.state != State.READY || member.inFlight >= Math.max(1, MAX_ROUTED / members.size())) return null;
+    member.inFlight++;
+    return route;
+  }
+
+  /** Call this when the attempt has ended, in whatever way. */
+  synchronized void release(Route route) {
+    route.member.inFlight--;
+  }
+
+  /** Records an attempt's error, and returns whether its call should go on to the configured endpoints. */
+  synchronized boolean record(Route route, String code, boolean isRetriable) {
+    // The member stays in use, because forwarding would only add to an overload.
+    if (code.equals("overloaded")) return true;
+    if (!isRetriable && !code.equals("misdirected_request") && !code.equals("invalid_response")) return false;
+    // If the path to all members is cut, calls must not find that out by waiting for each of them.
+    if (code.equals("timeout"))
+      for (Member other : members.values()) if (other.state == State.READY) other.state = State.UNKNOWN;
+    route.member.state = State.SUSPENDED;
+    return true;
+  }
+
+  private synchronized void markReady(Member member) {
+    member.state = State.READY;
+  }
+
+  private void refresh() {
+    try {
+      install(load.get());
+    } catch (RuntimeException failedOrMalformed) {
+      // Calls work without a table. If the endpoints are really failing, the calls report that.
+      synchronized (this) {
+        owners = List.of();
+      }
+    }
+  }
+
+  private synchronized void install(JsonObject table) {
+    owners = List.of();
+    var listed = table.getAsJsonArray("members").asList().stream().map(JsonElement::getAsJsonObject).toList();
+    if (listed.size() <= table.get("replicas").getAsInt()) {
+      refreshAtMs = monotonicMs() + SLOW_REFRESH_MS;
+      return;
+    }
+    String scheme = HttpUrl.get(endpoints.get(0)).scheme();
+    var current = new HashMap<String, Member>();
+    var zones = new HashSet<>(Set.of(table.get("zone")));
+    // By index, with null for a member that cannot be used.
+    var routes = new ArrayList<Route>();
+    for (JsonObject each : listed) {
+      String endpoint = scheme + "://" + each.get("address").getAsString();
+      Member member = members.getOrDefault(endpoint, new Member());
+      if (member.state == State.SUSPENDED) member.state = State.UNKNOWN;
+      current.put(endpoint, member);
+      if (endpoints.contains(endpoint)) zones.add(each.get("zone"));
+      boolean isUsable = each.get("reachable").getAsBoolean() && HttpUrl.parse(endpoint) != null;
+      routes.add(isUsable ? new Route(endpoint, table.get("clusterId").getAsString(), member) : null);
+    }
+    var partitions = new ArrayList<Owners>();
+    for (JsonElement indexes : table.getAsJsonArray("owners")) {
+      List<Integer> usable = indexes.getAsJsonArray().asList().stream()
+          .map(JsonElement::getAsInt).filter(i -> routes.get(i) != null).toList();
+      Route first = usable.isEmpty() ? null : routes.get(usable.get(0));
+      Route nearest = usable.stream()
+          .filter(i -> zones.contains(listed.get(i).get("zone"))).findFirst().map(routes::get).orElse(first);
+      partitions.add(new Owners(first, nearest));
+    }
+    members = current;
+    owners = partitions;
+    expiresMs = monotonicMs() + MAX_TABLE_AGE_MS;
+  }
+
+  /** The top 16 bits of a key's position. It begins with the bucket's length as a varint, which is below 256. */
+  private int position(byte[] bucket, byte[] key) {
+    md5.update((byte) bucket.length);
+    if (bucket.length >= 0x80) md5.update((byte) 1);
+    md5.update(bucket);
+    byte[] digest = md5.digest(key);
+    return (digest[0] & 0xff) << 8 | digest[1] & 0xff;
+  }
+
+  /** A path segment can stand for any bytes, and its plus sign is no space. */
+  private static byte[] decode(String segment) {
+    return URLDecoder.decode(segment.replace("+", "%2B"), ISO_8859_1).getBytes(ISO_8859_1);
+  }
+
+  private static void inBackground(Runnable task) {
+    var thread = new Thread(task, "dynamokv-routing");
+    thread.setDaemon(true);
+    thread.start();
+  }
+}

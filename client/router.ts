@@ -1,0 +1,178 @@
+import { CLUSTER_HEADER, type RoutingTable } from "../common/api/http.ts";
+import type { DynamoError } from "./errors.ts";
+import type { HttpConnections } from "./http.ts";
+import { parseEndpoint, partitionOf, positionOf } from "./routing.ts";
+
+/**
+ * Sends a call's first attempt straight to an owner of its key, which saves a hop (Dynamo §6.4). The rules are under
+ * "Routing" in docs/reference/client-contract.md. No call waits for the table or for a probe.
+ */
+
+const REFRESH_MS = 5_000;
+/** For a cluster in which every node owns every key. */
+const SLOW_REFRESH_MS = 60_000;
+const MAX_TABLE_AGE_MS = 10_000;
+const PROBE_MS = 2_000;
+/** The members share this many attempts in flight equally, which bounds the client's connections. */
+const MAX_ROUTED = 200;
+const KEY_PATH = /^\/v1\/(?:kv|items)\/([^/]+)\/([^/]+)/;
+
+type Headers = Readonly<Record<string, string>>;
+
+interface Member {
+  readonly endpoint: string;
+  /** A suspended member is being probed, or has failed. The next table makes it unknown again. */
+  state: "unknown" | "suspended" | "ready";
+  inFlight: number;
+}
+
+interface Table {
+  readonly headers: Headers;
+  readonly expiresMs: number;
+  readonly members: ReadonlyMap<string, Member>;
+  /** For each partition, its first reachable owner, and the one for plain requests. */
+  readonly owners: readonly { readonly first: Member | undefined; readonly nearest: Member | undefined }[];
+}
+
+/** Where one attempt goes. */
+export interface Route {
+  readonly endpoint: string;
+  readonly headers: Headers;
+  /** Call this once, when the attempt has ended in whatever way. */
+  release(): void;
+  /** Records the attempt's error, and returns whether the call should go on to the configured endpoints. */
+  record(error: DynamoError): boolean;
+}
+
+interface RouterDeps {
+  /** Fetches the table from the configured endpoints. */
+  readonly load: () => Promise<RoutingTable>;
+  readonly connections: HttpConnections;
+  readonly getHeaders: () => { readonly headers: Headers };
+}
+
+export class Router {
+  readonly #deps: RouterDeps;
+  readonly #endpoints: readonly URL[];
+  #table: Table | undefined;
+  #refreshAtMs = 0;
+
+  /** @param endpoints the configured ones. The first one's scheme also applies to the table's addresses. */
+  constructor(deps: RouterDeps, endpoints: readonly URL[]) {
+    this.#deps = deps;
+    this.#endpoints = endpoints;
+  }
+
+  /** Returns undefined if the call should start at the configured endpoints. */
+  route(call: {
+    readonly path: string;
+    readonly query: string;
+    readonly headers: Headers;
+  }): Route | undefined {
+    const [, bucket, key] = KEY_PATH.exec(call.path) ?? [];
+    if (bucket === undefined || key === undefined) return undefined;
+    if (performance.now() >= this.#refreshAtMs) void this.#refresh();
+    const table = this.#table;
+    if (table === undefined || performance.now() >= table.expiresMs) return undefined;
+    const owners = table.owners[partitionOf(positionOf(decode(bucket), decode(key)), table.owners.length)];
+    // Every node would forward a conditional request to the first owner.
+    const isConditional =
+      "If-Match" in call.headers || "If-None-Match" in call.headers || call.query.includes("consistent=true");
+    const member = isConditional ? owners?.first : owners?.nearest;
+    if (member?.state === "unknown") void this.#probe(member, table.headers);
+    if (
+      member?.state !== "ready" ||
+      member.inFlight >= Math.max(1, Math.floor(MAX_ROUTED / table.members.size))
+    )
+      return undefined;
+    member.inFlight += 1;
+    return {
+      endpoint: member.endpoint,
+      headers: table.headers,
+      release: () => void (member.inFlight -= 1),
+      record: (error) => this.#record(member, error),
+    };
+  }
+
+  #record(member: Member, error: DynamoError): boolean {
+    if (error.code === "stamp_refused") return false;
+    // The member stays in use, because forwarding would only add to an overload.
+    if (error.code === "overloaded") return true;
+    if (!error.retriable && error.code !== "misdirected_request" && error.code !== "invalid_response")
+      return false;
+    // If the path to all members is cut, calls must not find that out by waiting for each of them.
+    if (error.code === "timeout")
+      for (const other of this.#table?.members.values() ?? [])
+        if (other.state === "ready") other.state = "unknown";
+    member.state = "suspended";
+    return true;
+  }
+
+  async #probe(member: Member, headers: Headers): Promise<void> {
+    member.state = "suspended";
+    try {
+      const { status } = await this.#deps.connections.send({
+        method: "HEAD",
+        endpoint: member.endpoint,
+        path: "/v1/time",
+        headers: { ...this.#deps.getHeaders().headers, ...headers },
+        body: undefined,
+        timeoutMs: PROBE_MS,
+        signal: undefined,
+      });
+      if (status === 200) member.state = "ready";
+    } catch {
+      // It stays suspended.
+    }
+  }
+
+  async #refresh(): Promise<void> {
+    this.#refreshAtMs = Infinity;
+    let delayMs = REFRESH_MS;
+    try {
+      const table = await this.#deps.load();
+      const savesHops = table.members.length > table.replicas;
+      this.#table = savesHops ? this.#index(table) : undefined;
+      if (!savesHops) delayMs = SLOW_REFRESH_MS;
+    } catch {
+      // Calls work without a table. If the endpoints are really failing, the calls report that.
+      this.#table = undefined;
+    }
+    this.#refreshAtMs = performance.now() + delayMs;
+  }
+
+  /** Throws if the table is malformed, or if FIPS mode forbids MD5. */
+  #index({ clusterId, zone, members, owners }: RoutingTable): Table {
+    positionOf(new Uint8Array(), new Uint8Array());
+    const byAddress = new Map<string, Member>();
+    for (const { address } of members.filter((each) => each.address !== "")) {
+      const endpoint = parseEndpoint(`${this.#endpoints[0]!.protocol}//${address}`);
+      const member = this.#table?.members.get(address) ?? { endpoint, state: "unknown", inFlight: 0 };
+      if (member.state === "suspended") member.state = "unknown";
+      byAddress.set(address, member);
+    }
+    const listed = members.filter(({ address }) => this.#endpoints.some(({ host }) => host === address));
+    const zones = new Set([zone, ...listed.map((each) => each.zone)]);
+    return {
+      headers: { [CLUSTER_HEADER]: clusterId },
+      expiresMs: performance.now() + MAX_TABLE_AGE_MS,
+      members: byAddress,
+      owners: owners.map((indexes) => {
+        const usable = indexes
+          .map((i) => members[i]!)
+          .filter((each) => each.reachable && each.address !== "");
+        const nearest = usable.find((each) => zones.has(each.zone)) ?? usable[0];
+        return {
+          first: usable[0] && byAddress.get(usable[0].address),
+          nearest: nearest && byAddress.get(nearest.address),
+        };
+      }),
+    };
+  }
+}
+
+/** A path segment can stand for any bytes, which `decodeURIComponent` would refuse. */
+function decode(segment: string): Uint8Array {
+  const latin1 = segment.replace(/%(..)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)));
+  return Buffer.from(latin1, "latin1");
+}

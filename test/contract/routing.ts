@@ -1,0 +1,291 @@
+import { once } from "node:events";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import http from "node:http";
+import type { AddressInfo } from "node:net";
+import os from "node:os";
+import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect } from "chai";
+import { partitionOf, positionOf } from "../../client/routing.ts";
+import { type RoutingTable, SIBLINGS_TYPE, TIME_HEADER } from "../../common/api/http.ts";
+import { type Command, Driver } from "../support/clients/driver.ts";
+import {
+  errorResponse,
+  noValue,
+  type ScriptedResponse,
+  written,
+} from "../support/clients/scripted-server.ts";
+import { until } from "../support/until.ts";
+
+/** Runs the section `routing` of cases.yaml, whose header explains the fields of these types. */
+
+export interface RoutingCase {
+  readonly name: string;
+  readonly members?: number;
+  readonly zone?: string;
+  readonly key?: string | null;
+  readonly variable?: string;
+  readonly option?: boolean;
+  readonly proxy?: boolean;
+  readonly timeoutMs?: number;
+  readonly steps: readonly Step[];
+}
+
+interface Step {
+  readonly call?: keyof typeof CALLS;
+  readonly to?: readonly Server[];
+  readonly settles?: Server;
+  readonly times?: number;
+  readonly atOnce?: boolean;
+  readonly atMostRouted?: number;
+  readonly atMostConnections?: number;
+  readonly attempt?: number;
+  readonly members?: Behavior;
+  readonly endpointFails?: number;
+  readonly table?: Partial<RoutingTable> | "refused" | "first owners down" | "unknown hosts";
+  readonly waitMs?: number;
+}
+
+type Server = "endpoint" | "first owner" | "second owner" | "owner in the zone";
+type Behavior =
+  | "ok"
+  | "slow"
+  | "silence"
+  | "hang up"
+  | "closed"
+  | { readonly status: number; readonly code: string; readonly maybeApplied?: boolean };
+
+const CALLS = {
+  get: { call: "get" },
+  put: { call: "put", value: "v" },
+  delete: { call: "delete" },
+  "consistent get": { call: "get", consistent: true },
+  "conditional put": { call: "put", value: "v", ifAbsent: true },
+} as const satisfies Record<string, Partial<Command>>;
+
+/** Its length takes two bytes in a key's position. */
+const BUCKET = "b".repeat(130);
+const PARTITIONS = 256;
+const ROUND = 64;
+const ENDPOINT = -1;
+
+interface Received {
+  /** The index of a member, or ENDPOINT. */
+  readonly server: number;
+  readonly headers: http.IncomingHttpHeaders;
+}
+
+export async function runRoutingCase(commandLine: string, testCase: RoutingCase): Promise<void> {
+  const { members = 6, key = "true", variable, option, proxy = false, timeoutMs = 60_000 } = testCase;
+  const cluster = await ScriptedCluster.start(members, testCase.zone);
+  const root = mkdtempSync(path.join(os.tmpdir(), "dynamokv-bindings-"));
+  const files = { type: "dynamokv", uri: proxy ? "http://127.0.0.1:1" : cluster.url, routing: key };
+  mkdirSync(path.join(root, "store"));
+  for (const [name, text] of Object.entries(files))
+    if (text !== null) writeFileSync(path.join(root, "store", name), text);
+  const driver = new Driver(commandLine, {
+    ...process.env,
+    SERVICE_BINDING_ROOT: root,
+    DYNAMOKV_ROUTING: variable,
+  });
+  const client = {
+    client: "routing",
+    endpoints: proxy ? [cluster.url] : [],
+    binding: true,
+    routing: option,
+    timeoutMs,
+  };
+  let keys = 0;
+
+  /** Makes a call that must succeed. */
+  async function call({ call: kind = "put" }: Step): Promise<{ name: string; received: Received[] }> {
+    const name = `é/a+b %41 ${keys++}`;
+    const { error } = await driver.run({ ...client, ...CALLS[kind], bucket: BUCKET, key: name });
+    expect(error?.message, `${kind} of ${name}`).to.equal(undefined);
+    return { name, received: cluster.received.get(name)! };
+  }
+
+  async function runStep(step: Step): Promise<void> {
+    cluster.change(step);
+    await sleep(step.waitMs ?? 0);
+    const { settles, to, times = 1, attempt } = step;
+    if (settles !== undefined)
+      return void (await until(`calls go to the ${settles}`, async () => {
+        // Enough keys that they meet every member, or nearly so in a large cluster.
+        const calls = [];
+        for (let i = 0; i < ROUND; i++) calls.push(await call(step));
+        return calls.every(
+          ({ name, received }) =>
+            received.length === 1 && received[0]!.server === cluster.find(settles, name),
+        );
+      }));
+    const calls = step.atOnce ? await Promise.all(Array.from({ length: times }, () => call(step))) : [];
+    while (calls.length < times) calls.push(await call(step));
+    for (const { name, received } of calls) {
+      if (to !== undefined)
+        expect(received.map(({ server }) => server)).to.deep.equal(
+          to.map((each) => cluster.find(each, name)),
+        );
+      if (attempt !== undefined)
+        expect(Number(received.at(-1)!.headers["x-dynamo-attempt"] ?? 1)).to.equal(attempt);
+      expect(new Set(received.map(({ headers }) => headers["x-dynamo-request-id"])).size, "IDs").to.equal(1);
+    }
+    const routed = calls.filter(({ received }) => received[0]!.server !== ENDPOINT);
+    expect(routed.length, "routed calls").to.be.at.most(step.atMostRouted ?? Infinity);
+    expect(cluster.mostConnections, "connections to a member").to.be.at.most(
+      step.atMostConnections ?? Infinity,
+    );
+  }
+
+  try {
+    for (const step of testCase.steps) await runStep(step);
+    for (const { server, headers } of [...cluster.received.values()].flat())
+      expect("x-dynamo-cluster" in headers, "only routed requests name a cluster").to.equal(
+        server !== ENDPOINT,
+      );
+  } finally {
+    driver.close();
+    cluster.stop();
+    rmSync(root, { recursive: true });
+  }
+}
+
+/** An endpoint that serves a routing table, and the members in that table. Member i is in the zone i mod 3. */
+class ScriptedCluster {
+  /** By key. */
+  readonly received = new Map<string, Received[]>();
+  /** The most that one member has had open at a time. */
+  mostConnections = 0;
+  readonly #endpoint = this.#createServer(ENDPOINT);
+  readonly #members: readonly http.Server[];
+  #table!: RoutingTable;
+  #refusesTable = false;
+  #behavior: Behavior = "ok";
+  #endpointFails = 0;
+
+  private constructor(members: number) {
+    this.#members = Array.from({ length: members }, (_, i) => this.#createServer(i));
+  }
+
+  static async start(count: number, zone?: string): Promise<ScriptedCluster> {
+    const cluster = new ScriptedCluster(count);
+    for (const server of [cluster.#endpoint, ...cluster.#members])
+      await once(server.listen(0, "127.0.0.1"), "listening");
+    const members = cluster.#members.map((server, i) => ({
+      id: String(i),
+      address: addressOf(server),
+      zone: zone === undefined ? "" : `zone-${i % 3}`,
+      reachable: true,
+    }));
+    const owners = Array.from({ length: PARTITIONS }, (_, partition) =>
+      [0, 1, 2].map((i) => (partition + i) % count),
+    );
+    cluster.#table = {
+      clusterId: "first",
+      epoch: 1,
+      hash: "",
+      partitions: PARTITIONS,
+      replicas: 3,
+      zone: zone ?? "",
+      members,
+      owners,
+    };
+    return cluster;
+  }
+
+  get url(): string {
+    return `http://${addressOf(this.#endpoint)}`;
+  }
+
+  change({ members = this.#behavior, endpointFails = 0, table = {} }: Step): void {
+    [this.#behavior, this.#endpointFails] = [members, endpointFails];
+    if (members === "closed") for (const server of this.#members) server.close().closeAllConnections();
+    const current = this.#table;
+    if (table === "refused") this.#refusesTable = true;
+    else if (table === "first owners down")
+      this.#table = {
+        ...current,
+        members: current.members.map((member, i) => ({ ...member, reachable: i > 0 })),
+        owners: current.owners.map((owners) => [0, 1 + (owners[0]! % (current.members.length - 1))]),
+      };
+    else if (table === "unknown hosts")
+      this.#table = {
+        ...current,
+        members: current.members.map((member, i) => ({ ...member, address: `node-${i}.invalid:1` })),
+      };
+    else this.#table = { ...current, ...table };
+  }
+
+  find(server: Server, key: string): number | undefined {
+    const { owners, members, zone } = this.#table;
+    const ofKey = owners[partitionOf(positionOf(Buffer.from(BUCKET), Buffer.from(key)), PARTITIONS)] ?? [];
+    const nearby = ofKey.find((i) => members[i]?.zone === zone);
+    return {
+      endpoint: ENDPOINT,
+      "first owner": ofKey[0],
+      "second owner": ofKey[1],
+      "owner in the zone": nearby,
+    }[server];
+  }
+
+  stop(): void {
+    for (const server of [this.#endpoint, ...this.#members]) server.close().closeAllConnections();
+  }
+
+  #createServer(index: number): http.Server {
+    let connections = 0;
+    const serve = async (request: http.IncomingMessage, response: http.ServerResponse): Promise<void> => {
+      await once(request.resume(), "end").catch(() => undefined);
+      const reply = await this.#respond(index, request);
+      if (reply === "hang up") request.socket.destroy();
+      else if (reply !== "silence")
+        response
+          .writeHead(reply.status, {
+            ...reply.headers,
+            ...(reply.status !== 204 && { "Content-Length": reply.body?.length ?? 0 }),
+          })
+          .end(reply.body);
+    };
+    const server = http.createServer({ keepAliveTimeout: 60_000 }, (...args) => void serve(...args));
+    return server.on("connection", (socket) => {
+      if (index !== ENDPOINT) this.mostConnections = Math.max(this.mostConnections, ++connections);
+      socket.once("close", () => connections--);
+    });
+  }
+
+  async #respond(
+    server: number,
+    { method, url = "", headers }: http.IncomingMessage,
+  ): Promise<ScriptedResponse | "silence" | "hang up"> {
+    if (url.startsWith("/v1/ring"))
+      return this.#refusesTable
+        ? errorResponse(404, { code: "not_found" })
+        : { status: 200, body: JSON.stringify(this.#table) };
+    const key = /^\/v1\/kv\/b+\/([^?]+)/.exec(url)?.[1];
+    const received = key === undefined ? [] : (this.received.get(decodeURIComponent(key)) ?? []);
+    if (key !== undefined) this.received.set(decodeURIComponent(key), received);
+    received.push({ server, headers });
+    const behavior = server === ENDPOINT ? "ok" : this.#behavior;
+    if (behavior === "silence") return behavior;
+    if (
+      server !== ENDPOINT &&
+      (headers["x-dynamo-cluster"] ?? this.#table.clusterId) !== this.#table.clusterId
+    )
+      return errorResponse(421, { code: "misdirected_request" });
+    if (key === undefined) return { status: 200, headers: { [TIME_HEADER]: String(Date.now()) } };
+    if (behavior === "hang up") return behavior;
+    if (behavior === "slow") await sleep(100);
+    if (typeof behavior === "object") return errorResponse(behavior.status, behavior);
+    if (
+      server === ENDPOINT &&
+      received.filter((each) => each.server === ENDPOINT).length <= this.#endpointFails
+    )
+      return errorResponse(503, { code: "overloaded", maybeApplied: false });
+    if (method !== "GET") return { ...written, headers: { ...written.headers, ETag: '"1"' } };
+    if (headers.accept !== SIBLINGS_TYPE) return noValue();
+    const body = JSON.stringify({ siblings: [], context: "none", owners: { responded: 3, total: 3 } });
+    return { status: 200, headers: { ...noValue().headers, "Content-Type": SIBLINGS_TYPE }, body };
+  }
+}
+
+const addressOf = (server: http.Server): string => `127.0.0.1:${(server.address() as AddressInfo).port}`;
