@@ -206,7 +206,7 @@ function connectionFields(
 ): Record<string, string> {
   const redis = resource?.spec.redis;
   if (redis === undefined)
-    return { type: "dynamokv", port: String(TLS_CLIENT_PORT), uri: clientEndpoint(cluster) };
+    return { type: "dynamokv", port: String(TLS_CLIENT_PORT), uri: clientEndpoint(cluster), routing: "true" };
   const [port, database] = [String(REDIS_PORT), String(redis.database)];
   const uri = `rediss://${name}:${encodeURIComponent(password)}@${clientHost(cluster)}:${port}/${database}`;
   return { type: "redis", port, database, uri };

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Prepares the files that tests copy into a cluster, and prints their directory: a Python installation, the compiled
-# Go example and the CRDs of prometheus-operator. Only the first run downloads anything.
+# Prepares the files that tests copy into a cluster, and prints their directory: a Python installation, a Java
+# runtime, the compiled Go example and the CRDs of prometheus-operator. Only the first run downloads anything.
 source "$(dirname "$0")/settings.sh"
 
 PROMETHEUS_OPERATOR=github.com/prometheus-operator/prometheus-operator@v0.85.0
@@ -17,6 +17,9 @@ fetch() {
 
 fetch python python=3.12
 fetch go go-nocgo=1.24
+# The machine's own Java may need a newer C library than the image has.
+fetch java openjdk=17
+[ -d jre ] || java/lib/jvm/bin/jlink --add-modules java.se,jdk.crypto.ec,jdk.unsupported --output jre
 unset GOROOT
 export PATH=$fixtures/go/bin:$PATH CGO_ENABLED=0 GOCACHE=$fixtures/go-cache
 go build -C "$PROJECT/examples/binding" -o "$fixtures/cart-go" cart.go

@@ -37,7 +37,10 @@ export class ShellPod {
    * Starts the pod. `binding` names a Secret for `DynamoClient.fromBinding`, which the pod waits for. Any
    * variables and volumes in `mounts` replace those of the binding.
    */
-  async start({ binding, ...mounts }: { readonly binding?: string } & PodMounts = {}): Promise<void> {
+  async start({
+    binding,
+    ...mounts
+  }: { readonly binding?: string } & Omit<PodOptions, "args"> = {}): Promise<void> {
     this.#access.clear();
     const args = ["--eval", "setInterval(() => {}, 60_000)"];
     await this.#namespace.apply(
@@ -253,11 +256,12 @@ interface PodOptions {
   readonly volumeMounts?: readonly object[];
   readonly volumes?: readonly object[];
   readonly avoidHost?: string | undefined;
+  readonly nodeSelector?: Readonly<Record<string, string>>;
 }
 
 function pod(
   name: string,
-  { args, env = [], volumeMounts = [], volumes = [], avoidHost }: PodOptions,
+  { args, env = [], volumeMounts = [], volumes = [], avoidHost, nodeSelector = {} }: PodOptions,
 ): object {
   const elsewhere = { key: "kubernetes.io/hostname", operator: "NotIn", values: [avoidHost] };
   const terms = { nodeSelectorTerms: [{ matchExpressions: [elsewhere] }] };
@@ -268,6 +272,7 @@ function pod(
     spec: {
       restartPolicy: "Never",
       terminationGracePeriodSeconds: 1,
+      nodeSelector,
       automountServiceAccountToken: false,
       ...(avoidHost === undefined
         ? {}

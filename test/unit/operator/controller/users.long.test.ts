@@ -48,8 +48,9 @@ describe("operator: users", () => {
   }
 
   it("denies anonymous access and has only the user app when the cluster first becomes ready", () => {
-    const { username, password, uri, type } = readSecret("shop", "demo-app")!;
-    expect({ username, uri, type }).to.deep.equal({
+    const { username, password, uri, type, routing } = readSecret("shop", "demo-app")!;
+    expect({ username, uri, type, routing }).to.deep.equal({
+      routing: "true",
       username: "app",
       uri: "https://demo.shop.svc:8443",
       type: "dynamokv",
