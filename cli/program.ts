@@ -36,7 +36,11 @@ function createProgram(io: CliIo): Command {
     .description("Command-line interface for DynamoKV, a distributed key-value store.")
     .version(readVersion(), "--version", "print the version")
     .exitOverride()
-    .configureOutput({ writeOut: io.out, writeErr: io.err })
+    .configureOutput({
+      writeOut: io.out,
+      writeErr: io.err,
+      outputError: (text, write) => write(hidePasswords(text)),
+    })
     .showHelpAfterError("(see --help)")
     .addHelpText("after", `\n${exitCodesHelp}\n\n${examples}`);
   addGlobalOptions(program);
@@ -45,6 +49,11 @@ function createProgram(io: CliIo): Command {
     subcommandTerm: (command) => command.name(),
     formatHelp: formatCommandsFirst,
   });
+}
+
+/** Commander quotes the arguments that it refuses. The value of an unknown option or a URL may hold a password. */
+function hidePasswords(message: string): string {
+  return message.replace(/('--[\w-]+)=.*'/s, "$1'").replace(/:\/\/.*@/s, "://***@");
 }
 
 /** Moves the options below the commands, because the global options alone fill a screen. */
