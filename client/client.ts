@@ -195,10 +195,14 @@ export class DynamoClient extends ForeignNames {
   readonly #acquisitions = new Set<Promise<Lease>>();
 
   /**
-   * Creates a client from a service binding or the environment (see binding.ts). `options` take precedence. If they
+   * Creates a client from a service binding or the environment (see binding.ts). Defined `options` take precedence. If they
    * replace its endpoints with http ones, the binding's CA does not apply.
    */
   static fromBinding(options: Partial<DynamoClientOptions> = {}, name?: string): DynamoClient {
+    // Otherwise `ca: settings.ca` would discard the binding's CA whenever that setting is absent.
+    options = Object.fromEntries(
+      Object.entries(options).filter(([, value]) => (value ?? undefined) !== undefined),
+    );
     const { ca, ...binding } = findBinding(name);
     return new DynamoClient({ ...binding, ca: arePlaintext(options.endpoints) ? undefined : ca, ...options });
   }

@@ -4,7 +4,8 @@ import { DynamoError } from "./errors.ts";
 
 /**
  * Gives each endpoint a scheme, which is https if there is a CA. Throws DynamoError invalid_argument for an http endpoint
- * together with a CA, and for one that may contain a password. The endpoints that it returns are safe to quote.
+ * together with a CA, for one that may contain a password, and for an empty CA. The endpoints that it returns are safe
+ * to quote.
  */
 export function secureEndpoints(endpoints: readonly string[], ca: unknown): string[] {
   if (!Array.isArray(endpoints) || endpoints.some((endpoint) => typeof endpoint !== "string"))
@@ -12,6 +13,9 @@ export function secureEndpoints(endpoints: readonly string[], ca: unknown): stri
   // All are checked before any is quoted, because a comma in a password splits its endpoint in two.
   if (endpoints.some((endpoint) => /[@?#]/.test(endpoint)))
     throw invalid("invalid endpoint; expected http://host:port; pass a user and a password separately");
+  // An empty CA is a mistake, such as a file that is not filled yet, and must not pass for a choice of plaintext.
+  if (String(typeof ca === "function" ? ca() : ca).trim() === "")
+    throw invalid("the CA is empty; give a certificate in PEM format, or omit the CA");
   return endpoints.map((endpoint: string) => {
     if (ca && isPlaintext(endpoint))
       throw invalid(

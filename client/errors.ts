@@ -86,3 +86,11 @@ export interface DynamoErrorFields {
   readonly retryAfterMs?: number | undefined;
   readonly cause?: unknown;
 }
+
+/** For a listing, which would otherwise notice an abort only when it fetches its next page. */
+export function* untilAborted<T>(items: readonly T[], signal: AbortSignal | undefined): Generator<T> {
+  for (const item of items) {
+    if (signal?.aborted) throw new DynamoError("aborted by the caller", { code: "aborted" });
+    yield item;
+  }
+}

@@ -1,5 +1,5 @@
 import { type Entry, decodeName, parseEntry } from "./entry.ts";
-import { DynamoError } from "./errors.ts";
+import { DynamoError, untilAborted } from "./errors.ts";
 import { buildQuery, isObject, parseJson, pathSegment, type RequestMeta } from "./http.ts";
 import type {
   BucketKey,
@@ -120,7 +120,7 @@ export class Ranges {
       const { items, next, unreadable } = parse(
         await this.#send("GET", buildQuery({ ...parameters, after, limit }), options),
       );
-      yield* items;
+      yield* untilAborted(items, options.signal);
       remaining -= items.length;
       after = next;
       hasGap ||= unreadable !== undefined;

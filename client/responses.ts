@@ -16,7 +16,7 @@ import {
   Sibling,
   parseSibling,
 } from "./entry.ts";
-import { DynamoError } from "./errors.ts";
+import { DynamoError, untilAborted } from "./errors.ts";
 import {
   type HttpResponse,
   type RequestMeta,
@@ -187,7 +187,7 @@ export class Scanner {
     do {
       const result = await this.#read(path, buildQuery({ ...parameters, after }), callOptions);
       const { items, progress, next, unreadable } = parseKeyPage(result.response, result);
-      for (const key of items) {
+      for (const key of untilAborted(items, options.signal)) {
         const name = pathSegment(key, "key");
         if (!recent.has(name)) yield key;
         recent.set(name, progress);
@@ -209,7 +209,8 @@ export class Scanner {
     let hasGap = false;
     do {
       const { items, next, unreadable } = await this.records({ ...options, bucket, after });
-      yield* items.filter(({ sort }) => sort === undefined);
+      const plain = items.filter(({ sort }) => sort === undefined);
+      yield* untilAborted(plain, options.signal);
       after = next;
       hasGap ||= unreadable !== undefined;
     } while (after !== undefined);

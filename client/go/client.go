@@ -10,9 +10,7 @@ package dynamokv
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net/url"
 	"os"
@@ -24,16 +22,16 @@ import (
 	"time"
 )
 
-// Config says how to reach a cluster. Only Endpoints is required. It hides the password when it is printed, logged or
-// encoded as JSON.
+// Config says how to reach a cluster. Only Endpoints is required. Printing, logging or encoding it does not show the
+// password.
 type Config struct {
 	// Endpoints are the client ports of one or more nodes, such as "http://127.0.0.1:8081", or a proxy in front of them.
 	// A URL may have a path. A bare "host:port" means https if there is a CAFile, and http otherwise.
 	Endpoints []string
-	// User and Password are sent with each request, unless User is empty.
-	User, Password string
+	// User is sent with each request, unless it is empty. See [Config.SetPassword].
+	User string
 	// CAFile is a PEM file with the CAs to trust instead of the public ones. It is read for each new connection, so it
-	// can be rotated. With a CAFile, an http endpoint is refused.
+	// can be rotated. With a CAFile, an http endpoint is refused. If it is empty, a CA that FindBinding has found applies.
 	CAFile string
 	// Timeout limits a call with all its retries, from when it leaves the queue. A context can only shorten it, and also
 	// covers the queue. The default is five seconds.
@@ -42,31 +40,16 @@ type Config struct {
 	// code client_busy after 30 seconds there. The default is 64.
 	MaxConcurrency int
 
+	// Encoders skip an unexported field, and fmt prints only the address of a string, wherever the Config is nested.
+	password *string
+
 	binding        string // The directory from which to reload the credentials, or empty.
 	foundEndpoints string // The Endpoints as FindBinding has returned them, joined by commas.
 	foundCAFile    string // Likewise.
 }
 
-// Format implements [fmt.Formatter].
-func (c Config) Format(f fmt.State, verb rune) {
-	fmt.Fprintf(f, fmt.FormatString(f, verb), c.redacted())
-}
-
-// MarshalJSON implements [json.Marshaler], which structured loggers use.
-func (c Config) MarshalJSON() ([]byte, error) { return json.Marshal(c.redacted()) }
-
-func (c Config) redacted() any {
-	const hidden = "xxxxx"
-	if c.Password != "" {
-		c.Password = hidden
-	}
-	if strings.ContainsAny(strings.Join(c.Endpoints, ","), notInEndpoint) {
-		c.Endpoints = []string{hidden}
-	}
-	c.foundEndpoints = ""
-	type withoutMethods Config
-	return withoutMethods(c)
-}
+// SetPassword sets the password of the User.
+func (c *Config) SetPassword(password string) { c.password = &password }
 
 // A Client is safe for concurrent use. Create one, and share it among all goroutines.
 type Client struct {
@@ -92,6 +75,7 @@ func New(config Config) (*Client, error) {
 	if config.MaxConcurrency < 0 {
 		return nil, invalid("MaxConcurrency must not be negative, but is %d", config.MaxConcurrency)
 	}
+	config.CAFile = cmp.Or(config.CAFile, config.foundCAFile)
 	if config.CAFile == config.foundCAFile && strings.Join(config.Endpoints, ",") != config.foundEndpoints &&
 		!slices.ContainsFunc(config.Endpoints, func(address string) bool { return !isPlaintext(address) }) {
 		// The caller has chosen plaintext, and has not asked for the binding's CA.
@@ -106,7 +90,7 @@ func New(config Config) (*Client, error) {
 		leaseLane: newLane(defaultConcurrency),
 		watchLane: newLane(0),
 	}
-	c.login.Store(&login{config.User, config.Password})
+	c.login.Store(&login{config.User, *cmp.Or(config.password, new(string))})
 	c.pool.next = rand.N(len(config.Endpoints))
 	for i, address := range config.Endpoints {
 		url, err := parseEndpoint(address, config.CAFile != "")
@@ -167,6 +151,10 @@ func FromBinding() (*Client, error) {
 func FindBinding(name string) (Config, error) {
 	config, err := findBinding(name)
 	config.foundEndpoints, config.foundCAFile = strings.Join(config.Endpoints, ","), config.CAFile
+	if strings.ContainsAny(config.foundEndpoints, notInEndpoint) {
+		// The caller could log the Config before New refuses it.
+		return Config{}, invalid("an endpoint is not of the form http://host:port; pass a user and a password separately")
+	}
 	return config, err
 }
 
@@ -194,10 +182,11 @@ func findBinding(name string) (Config, error) {
 	case endpoints == "":
 		return Config{}, invalid("no DynamoKV service binding found, and DYNAMOKV_ENDPOINTS is not set")
 	default:
+		password := os.Getenv("DYNAMOKV_PASSWORD")
 		return Config{
 			Endpoints: strings.Split(endpoints, ","),
 			User:      os.Getenv("DYNAMOKV_USER"),
-			Password:  os.Getenv("DYNAMOKV_PASSWORD"),
+			password:  &password,
 			CAFile:    os.Getenv("DYNAMOKV_CA_FILE"),
 		}, nil
 	}
@@ -209,8 +198,10 @@ func readBinding(directory string) (Config, error) {
 		return Config{}, invalid("binding %s has no uri file", directory)
 	}
 	config := Config{Endpoints: []string{uri}, binding: directory}
-	config.User, config.Password = readText(directory, "username"), readText(directory, "password")
-	if readText(directory, "ca.crt") != "" {
+	config.User = readText(directory, "username")
+	config.SetPassword(readText(directory, "password"))
+	// An empty file counts too, so that New refuses it instead of using plaintext.
+	if _, err := os.Stat(filepath.Join(directory, "ca.crt")); err == nil {
 		config.CAFile = filepath.Join(directory, "ca.crt")
 	}
 	return config, nil

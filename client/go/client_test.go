@@ -5,6 +5,7 @@ package dynamokv_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/big"
@@ -277,6 +278,36 @@ func TestKeysAreBytesAndACanceledListingFails(t *testing.T) {
 	for _, last = range db.Keys(canceled, bucket) {
 	}
 	failsWith(t, last, "aborted")
+}
+
+func TestListingEndsWithinAPage(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"keys":["a","b"]}`)
+	}))
+	defer server.Close()
+	listing, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var last error
+	for _, last = range must(New(Config{Endpoints: []string{server.URL}})).Keys(listing, "b") {
+		cancel()
+	}
+	failsWith(t, last, "aborted")
+}
+
+func TestEmbeddedConfigHidesNoOtherField(t *testing.T) {
+	settings := struct {
+		Config
+		Port int
+	}{Port: 8123}
+	equal(t, strings.Contains(string(must(json.Marshal(settings))), "8123"), true)
+	equal(t, strings.Contains(fmt.Sprint(settings), "8123"), true)
+}
+
+func TestFindBindingReturnsNoPasswordInAnEndpoint(t *testing.T) {
+	t.Setenv("DYNAMOKV_ENDPOINTS", "https://shop:s3cret@db")
+	config, err := FindBinding("")
+	failsWith(t, err, "invalid_argument")
+	equal(t, strings.Contains(fmt.Sprint(config, err), "s3cret"), false)
 }
 
 func TestQueuedCallEndsWithItsContext(t *testing.T) {

@@ -24,6 +24,10 @@ func (c *Client) Keys(ctx context.Context, bucket string, options ...Option) ite
 				return
 			}
 			for _, key := range page.Keys {
+				if ctx.Err() != nil {
+					yield("", contextError(ctx, "the listing was complete"))
+					return
+				}
 				if !yield(string(key), nil) {
 					return
 				}

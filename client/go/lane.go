@@ -58,11 +58,16 @@ func (l *lane) enter(ctx context.Context) *Error {
 		busy.Retriable = true
 		return busy
 	case <-ctx.Done():
-		if errors.Is(ctx.Err(), context.Canceled) {
-			return &Error{Code: "aborted", Message: "canceled by the caller", cause: ctx.Err()}
-		}
-		return &Error{Code: "timeout", Message: "the context's deadline passed before the call was sent", Retriable: true, cause: ctx.Err()}
+		return contextError(ctx, "the call was sent")
 	}
+}
+
+// contextError describes a context that has ended before the event.
+func contextError(ctx context.Context, event string) *Error {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return &Error{Code: "aborted", Message: "canceled by the caller", cause: ctx.Err()}
+	}
+	return &Error{Code: "timeout", Message: "the context's deadline passed before " + event, Retriable: true, cause: ctx.Err()}
 }
 
 func (l *lane) leave() {

@@ -14,7 +14,8 @@ import (
 const watchWait = 10 * time.Second
 
 // Watch yields the key's current entry, and then the latest one after each change, including a delete or an expiry.
-// Intermediate states may be skipped. It ends without an error when ctx ends. It accepts [OnError], [R] and [PR].
+// Intermediate states may be skipped. A missing key is not an error, but an entry for which [Entry.Exists] is false. The
+// watch ends without an error when ctx ends. It accepts [OnError], [R] and [PR].
 //
 // The first read fails like [Client.Get]. After that, the watch retries on any node for as long as an error is
 // retriable. An error that it yields is therefore final, and ends the loop.

@@ -4,9 +4,10 @@
 # listens. Their cluster time is an hour ahead of the machine's. The case runs once for each of its `calls` (default:
 # every kind of write), and makes the calls of its `steps` in order.
 #
-# With `tls`, the servers use TLS. With `ca`, which is the default then, the client has their CA. `address` is the form
-# in which the client gets each endpoint, with HOST for its host and port. The client always has the password "s3cret",
-# which no error may contain. The fields of a step are:
+# With `tls`, the servers use TLS. With `ca`, which is the default then, the client has their CA, or an "empty" file.
+# `address` is the form in which the client gets each endpoint, with HOST for its host and port. It is split at commas,
+# like DYNAMOKV_ENDPOINTS. The client always has the password "s3cret", which no error may contain.
+# The fields of a step are:
 #
 #   requests  what the call must send, in order, and what it gets in response. `/v1/time` is served, but not listed.
 #     attempt     the attempt number. It is required for a write.
@@ -353,6 +354,8 @@ cases:
 
   - { name: also in capitals, ca: true, address: "HTTP://HOST", calls: [get], steps: *refusedEndpoint }
 
+  - { name: an empty CA is refused, ca: empty, address: HOST, calls: [get], steps: *refusedEndpoint }
+
   - name: an endpoint with a password is refused, and not quoted
     address: http://shop:s3cret@HOST
     calls: [get]
@@ -370,6 +373,12 @@ cases:
 
   - name: also if a slash makes the password look like a port and a path
     address: http://localhost:1/s3cret@HOST
+    calls: [get]
+    steps: *refusedEndpoint
+
+  - name: also if a comma in the password splits the endpoint in two
+    ca: true
+    address: http://localhost:1/s3cret,more@HOST
     calls: [get]
     steps: *refusedEndpoint
 

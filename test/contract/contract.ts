@@ -1,5 +1,6 @@
 import { readFileSync } from "node:fs";
 import type { Socket } from "node:net";
+import { devNull } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { load, YAML11_SCHEMA } from "js-yaml";
@@ -24,7 +25,7 @@ interface Case {
   readonly endpoints?: number;
   readonly closed?: number;
   readonly tls?: boolean;
-  readonly ca?: boolean;
+  readonly ca?: boolean | "empty";
   readonly address?: string;
   readonly timeoutMs?: number;
   readonly calls?: readonly CallKind[];
@@ -150,10 +151,12 @@ class CaseRun {
       servers[i]!.nowMs = () => Date.now() + this.#offsetMs;
     }
     const addresses = [
-      ...servers.map(({ endpoint }) => address?.replace("HOST", new URL(endpoint).host) ?? endpoint),
+      ...servers.flatMap(
+        ({ endpoint }) => address?.replace("HOST", new URL(endpoint).host).split(",") ?? endpoint,
+      ),
       ...Array.from({ length: closed }, () => `http://127.0.0.1:${reservePorts([0])}`),
     ];
-    const caFile = ca ? identity.caFile : undefined;
+    const caFile = ca === "empty" ? devNull : ca ? identity.caFile : undefined;
     this.#client = { client: `${name}: ${this.#kind}`, endpoints: addresses, timeoutMs, caFile, ...LOGIN };
     try {
       for (const step of steps) await this.#runStep(step);

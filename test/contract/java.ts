@@ -31,6 +31,7 @@ const CLIENT_TESTS = {
   watchEnds: "ends a watch when it or the client is closed, or its thread is interrupted",
   watchFails: "reports the errors after which a watch tries again, and throws the others",
   binaryKey: "lists all other keys before it reports one that is not UTF-8",
+  listingEnds: "ends a listing within a page when its thread is interrupted",
 };
 
 describe("the Java client in an application", function () {

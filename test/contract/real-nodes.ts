@@ -339,9 +339,39 @@ describe("the clients on real nodes, with a binding and TLS", () => {
       const plaintext = `http://${nodes[1]!.client}`;
       for (const endpoint of [plaintext, `localhost:${(app.proxy.address() as AddressInfo).port}`])
         await ok(app.connect({ binding: true, endpoints: [endpoint] })(get));
+      const mixed = app.connect({ binding: true, endpoints: [plaintext, "https://localhost:1"] });
+      expect((await mixed(get)).error?.code).to.equal("invalid_argument");
       app.bind({ uri: plaintext });
       expect((await app.connect()(get)).error?.code).to.equal("invalid_argument");
     }));
+
+  it("refuses a binding whose CA is empty", () =>
+    inEachLanguage(async (app) => {
+      app.bind({ uri: nodes[1]!.client, "ca.crt": "" });
+      expect((await app.connect()({ call: "get", key: "k" })).error?.code).to.equal("invalid_argument");
+    }));
+
+  it("ends a queued call when the client is closed, although those in flight are stuck", () =>
+    inEachLanguage(
+      async (app) => {
+        const run = app.connect({ timeoutMs: 10 * LONG_TIMEOUT_MS });
+        const held: Parameters<Handler>[] = [];
+        app.handle = (request, response) =>
+          request.url!.includes("stuck") ? held.push([request, response]) : app.passOn(request, response);
+        const stuck = run({ call: "burst", key: "stuck", times: 64 });
+        await Promise.race([stuck, until(() => held.length === 64)]);
+        const queued = run({ call: "put", key: "never", value: "v" });
+        // Nothing shows that the call has reached the queue. If it has not, it must fail in the same way.
+        await sleep(200);
+        await run({ call: "close" });
+        expect((await queued).error).to.include({ code: "aborted", maybeApplied: false });
+        app.handle = app.passOn;
+        for (const [, response] of held) response.writeHead(400).end();
+        await stuck;
+      },
+      // In Go, only its context ends a call.
+      applications.filter(({ language }) => language !== "Go"),
+    ));
 
   it("lists the keys of a bucket in pages, and reports unreadable ones after all others", async () => {
     const keys = ["a/1", "a/2 é😀", "a/50%25+", "a+b", "b"];

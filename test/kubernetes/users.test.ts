@@ -67,6 +67,7 @@ describe("kubernetes: users", function () {
   /** Runs an ES module in the application's pod, with a `client` that uses the Secret. */
   const program = (code: string): Promise<string> => {
     const prelude = `
+      import { findBinding } from "/app/dist/client/binding.js";
       import { DynamoClient } from "/app/dist/client/client.js";
       const client = DynamoClient.fromBinding();`;
     return shell.runWithRetry("node", "--input-type=module", "--eval", `${prelude}${code};client.close();`);
@@ -107,7 +108,7 @@ describe("kubernetes: users", function () {
   it("can access only their own buckets, and anonymous clients none", async () => {
     const output = await program(`
       const codeOf = (failed) => failed.catch((error) => error.code);
-      const anonymous = DynamoClient.fromBinding({ user: undefined, password: undefined });
+      const anonymous = new DynamoClient({ ...findBinding(), user: undefined });
       console.log(await codeOf(client.get("prices", "tea")), await codeOf(anonymous.get("carts-1", "ada")));
       anonymous.close()`);
     expect(output.trim()).to.equal("forbidden unauthenticated");
@@ -153,7 +154,7 @@ describe("kubernetes: users", function () {
       (await data.listByLabels<V1Pod>("pods")).map(({ metadata }) => metadata?.uid);
     const before = await uids();
     const anonymousGet = `
-      const anonymous = DynamoClient.fromBinding({ user: undefined, password: undefined });
+      const anonymous = new DynamoClient({ ...findBinding(), user: undefined });
       console.log(await anonymous.get("carts-1", "ada").then((entry) => entry.text(), (error) => error.code));
       anonymous.close()`;
     for (const [anonymous, expected] of [

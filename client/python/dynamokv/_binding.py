@@ -14,8 +14,10 @@ _PASSWORD_REFRESH_SECONDS = 1.0
 def find_binding(name: str | None, overrides: Mapping[str, Any]) -> dict[str, Any]:
     """Returns DynamoClient arguments from a service binding (servicebinding.io), or else from DYNAMOKV_* variables.
 
-    The binding's CA does not apply if `overrides` replaces its endpoints with http ones.
+    An override that is None overrides nothing. The binding's CA does not apply if `overrides` replaces its endpoints
+    with http ones.
     """
+    overrides = {option: value for option, value in overrides.items() if value is not None}
     found = _find(name)
     if "endpoints" not in overrides:
         return {**found, **overrides}

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from ._clock import ClusterClock
-from ._endpoints import Endpoint, EndpointPool
+from ._endpoints import Endpoint, EndpointPool, parse_endpoints
 from ._error import DynamoError
 from ._options import ClientOptions, check_options
 from ._queue import CallQueue
@@ -95,7 +95,7 @@ class Caller:
         # The Authorization headers with the current and the previous password.
         self._credentials: list[dict[str, str]] = []
         urls = [endpoints] if isinstance(endpoints, str) else list(endpoints)
-        self._pool = EndpointPool([Endpoint(url, has_ca="ca_file" in options) for url in urls], self.runtime,
+        self._pool = EndpointPool(parse_endpoints(urls, has_ca="ca_file" in options), self.runtime,
                                   lambda: {**self._auth_headers()[0], **self._headers()})
         self.clone: Callable[[], Caller] = partial(Caller, urls, create_runtime, given)
         self._clock = ClusterClock()
@@ -121,6 +121,9 @@ class Caller:
         with self._stops_lock:
             for stop in self._stops:
                 stop.set()
+        # The queued calls then find that the client is closed.
+        self._queue.admit_all()
+        self._lease_queue.admit_all()
         await self.runtime.close()
 
     async def call(self, call: Call, stop: Stop | None = None) -> Result:

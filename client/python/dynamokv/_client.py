@@ -247,7 +247,7 @@ class AsyncDynamoClient(ForeignNames):
             return datetime.fromisoformat(json.loads(result.body)["time"].replace("Z", "+00:00"))
 
     async def close(self) -> None:
-        """Ends all watches and leases, and closes the connections. Later calls raise `aborted`."""
+        """Ends all watches and leases, and closes the connections. Queued and later calls raise `aborted`."""
         await self._caller.close()
 
     async def __aenter__(self) -> AsyncDynamoClient:

@@ -18,6 +18,14 @@ _FIRST_PROBE_S = 0.1
 _SECOND_PROBE_S = 0.2
 _MAX_PROBE_S = 1.0
 _POLL_S = 0.02
+_INVALID_ENDPOINT = "invalid endpoint: expected http://host:port; pass a user and a password separately"
+
+
+def parse_endpoints(addresses: Sequence[str], has_ca: bool) -> list[Endpoint]:
+    # All are checked before any is quoted, because a comma in a password splits its endpoint in two.
+    if any("@" in str(address) for address in addresses):
+        raise invalid(_INVALID_ENDPOINT)
+    return [Endpoint(address, has_ca) for address in addresses]
 
 
 class Endpoint:
@@ -28,7 +36,7 @@ class Endpoint:
                 raise ValueError
         except (TypeError, ValueError):
             # The address is not quoted, because it may contain a password.
-            raise invalid("invalid endpoint: expected http://host:port; pass a user and a password separately") from None
+            raise invalid(_INVALID_ENDPOINT) from None
         if has_ca and url.scheme == "http":
             raise invalid(f"{url.geturl()} would send everything in the clear although a CA is given; use https, or omit "
                           "the CA")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 from collections import OrderedDict
@@ -26,7 +27,7 @@ class CallQueue:
     @contextmanager
     def ticket(self) -> Iterator[Stop]:
         """Holds a place in the queue, and then in flight. The ticket is set when the call's turn has come."""
-        line, ticket = self._lines.get(os.getpid()) or self._lines.setdefault(os.getpid(), _Line()), Stop()
+        line, ticket = self._line(), Stop()
         try:
             line.add(ticket)
             yield ticket
@@ -42,12 +43,20 @@ class CallQueue:
             raise DynamoError(f"the call was not sent within {_QUEUE_TIMEOUT_S} s, because {_MAX_CONCURRENT_CALLS} others "
                               "were in flight; make fewer concurrent calls", "client_busy", retriable=True)
 
+    def admit_all(self) -> None:
+        """Lifts the limit, also for later calls."""
+        self._line().admit_all()
+
+    def _line(self) -> _Line:
+        return self._lines.get(os.getpid()) or self._lines.setdefault(os.getpid(), _Line())
+
 
 class _Line:
     def __init__(self) -> None:
         self._lock = threading.RLock()  # reentrant, for signal handlers
         self._waiting: OrderedDict[Stop, None] = OrderedDict()
         self._running: set[Stop] = set()
+        self._limit: float = _MAX_CONCURRENT_CALLS
 
     def add(self, ticket: Stop) -> None:
         with self._lock:
@@ -60,8 +69,13 @@ class _Line:
             self._running.discard(ticket)
             self._admit()
 
+    def admit_all(self) -> None:
+        with self._lock:
+            self._limit = math.inf
+            self._admit()
+
     def _admit(self) -> None:
-        while self._waiting and len(self._running) < _MAX_CONCURRENT_CALLS:
+        while self._waiting and len(self._running) < self._limit:
             ticket, _ = self._waiting.popitem(last=False)
             self._running.add(ticket)
             ticket.set()

@@ -96,8 +96,11 @@ class CaFile:
 
     def __init__(self, path: str) -> None:
         self._path = path
-        self._modified = os.stat(path).st_mtime_ns
-        self._context = ssl.create_default_context(cafile=path)
+        try:
+            self._modified = os.stat(path).st_mtime_ns
+            self._context = ssl.create_default_context(cafile=path)
+        except OSError as error:
+            raise DynamoError(f"cannot read the CA file {path}: {error}", "invalid_argument") from error
 
     def context(self) -> ssl.SSLContext:
         try:

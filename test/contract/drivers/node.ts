@@ -96,8 +96,9 @@ function connect({ endpoints, binding, timeoutMs, caFile, user, password }: Comm
   const options = {
     ...(endpoints.length > 0 && { endpoints }),
     ...(timeoutMs !== undefined && { timeoutMs }),
-    ...(caFile !== undefined && { ca: readFileSync(caFile, "utf8") }),
-    ...(user !== undefined && { user, password }),
+    ca: caFile === undefined ? undefined : readFileSync(caFile, "utf8"),
+    user,
+    password,
   };
   return binding || endpoints.length === 0
     ? DynamoClient.fromBinding(options)

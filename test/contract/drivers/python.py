@@ -75,7 +75,7 @@ async def iterate(items):
 
 def connect(command):
     names = {"caFile": "ca_file", "user": "user", "password": "password", "endpoints": "endpoints"}
-    options = {name: command[field] for field, name in names.items() if command.get(field)}
+    options = {name: command.get(field) or None for field, name in names.items()}
     if "timeoutMs" in command:
         options["timeout"] = command["timeoutMs"] / 1000
     kind = AsyncDynamoClient if IS_ASYNC else DynamoClient

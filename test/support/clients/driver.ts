@@ -8,7 +8,8 @@ import { fileURLToPath } from "node:url";
  *
  * A *driver* is a program that reads one Command per line from its standard input, as JSON with an additional integer
  * `id`. It starts each at once, without waiting for earlier ones, and prints its Reply as a line with the same `id`. It
- * exits at the end of its input. It sets no option of the client but those that a command names.
+ * exits at the end of its input. It sets no option of the client but those that a command names. Where the language
+ * allows it, it passes an absent CA or user as undefined or empty, which must not override the binding's.
  */
 
 export interface Command {

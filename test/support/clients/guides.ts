@@ -80,14 +80,16 @@ export function describeGuides({ withGenerators }: { withGenerators: boolean }):
           `go mod init myapp; go mod edit -replace "dynamokv.io/client/go=${ROOT}client/go"; go mod tidy; go build`,
           app,
         );
-        const put = async (value: string) =>
-          expectCode(await harness.cli(3, ["put", "config.lww", "flags", `{"newCheckout":${value}}`]), 0);
+        const put = async (value: string, name = "newCheckout") =>
+          expectCode(await harness.cli(3, ["put", "config.lww", "flags", `{"${name}":${value}}`]), 0);
         await put("true");
         const program = spawn(path.join(app, "myapp"), { env, stdio: ["ignore", "pipe", "ignore"] });
         try {
           const lines = createInterface(program.stdout)[Symbol.asyncIterator]();
           expect((await lines.next()).value).to.equal("newCheckout: true");
           await put('"no"');
+          expect((await lines.next()).value).to.equal("newCheckout: true");
+          await put("false", "newcheckout");
           expect((await lines.next()).value).to.equal("newCheckout: true");
           await put("false");
           expect((await lines.next()).value).to.equal("newCheckout: false");

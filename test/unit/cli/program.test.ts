@@ -158,6 +158,15 @@ describe("dynamokv", () => {
       }
     });
 
+    it("refuses an empty file", async () => {
+      for (const command of commands) {
+        const server = await serve(() => oneValue("1"));
+        const { err } = await cli([...command, new URL(server.endpoint).host, "--ca-file", os.devNull]);
+        expect(err).to.include("the CA is empty");
+        expect(server.requests).to.have.length(0);
+      }
+    });
+
     it("ignores it for the local cluster", async () => {
       const program = addGlobalOptions(new Command()).parse(withCa, { from: "user" });
       openClient(globalOptions(program)).close();
@@ -178,6 +187,20 @@ describe("dynamokv", () => {
         expect((await cli([...command, url])).err)
           .to.include("invalid endpoint")
           .and.not.include("s3cret");
+  });
+
+  it("does not quote a password in an argument that it refuses", async () => {
+    const url = "https://shop:s3cret@db:1";
+    for (const args of [
+      ["get", "b", "k", `--endpoints=${url}`],
+      ["get", "b", "k", "--password=s3cret"],
+      ["ring", `--admins=${url}`],
+      ["status", url],
+      [url],
+    ])
+      expect((await cli(args)).err)
+        .to.include("error: ")
+        .and.not.include("s3cret");
   });
 
   describe("get", () => {

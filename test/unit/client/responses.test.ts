@@ -44,6 +44,17 @@ describe("scans and key listings", () => {
     expect(await keysOf("empty")).to.deep.equal([]);
   });
 
+  it("ends a listing within a page when its signal is aborted", async () => {
+    for (let i = 0; i < 20; i++) await client.putBlind("carts", `k${i}`, "v");
+    for (const method of ["keys", "entries"] as const) {
+      const controller = new AbortController();
+      const listing = client[method]("carts", { signal: controller.signal });
+      await listing.next();
+      controller.abort();
+      expect(await listing.next().catch((error: unknown) => error)).to.include({ code: "aborted" });
+    }
+  });
+
   it("reports progress after the keys that it covers", async () => {
     for (let i = 0; i < 8; i++) await client.putBlind("carts", `k${i}`, "v");
     let keys = 0;

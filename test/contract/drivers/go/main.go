@@ -71,12 +71,14 @@ func main() {
 }
 
 func newState(c command) (s *state, err error) {
-	s = &state{config: dynamokv.Config{CAFile: c.CAFile, User: c.User, Password: c.Password}}
+	s = &state{config: dynamokv.Config{User: c.User}}
+	s.config.SetPassword(c.Password)
 	if c.Binding || len(c.Endpoints) == 0 {
 		if s.config, err = dynamokv.FindBinding(""); err != nil {
 			return s, err
 		}
 	}
+	s.config.CAFile = c.CAFile
 	if len(c.Endpoints) > 0 {
 		s.config.Endpoints = c.Endpoints
 	}
@@ -175,7 +177,7 @@ func run(c command, s *state) (reply, error) {
 		return reply{"values": values}, nil
 	case "print":
 		var text strings.Builder
-		for _, each := range []any{s.db, s.config, &s.config, struct{ Store dynamokv.Config }{s.config}} {
+		for _, each := range []any{s.db, s.config, &s.config, struct{ Store dynamokv.Config }{s.config}, *s} {
 			fmt.Fprintf(&text, "%v %+[1]v %#[1]v %[1]s %[1]d\n", each)
 			slog.New(slog.NewJSONHandler(&text, nil)).Info("connected", "to", each)
 		}

@@ -196,13 +196,25 @@ public final class ClientTest {
     for (String key : List.of("a+b é", "z")) db.put("binary", key, VALUE);
     var put = new Request.Builder().url(NODE + "/v1/kv/binary/%FF").put(RequestBody.create(new byte[1])).build();
     expect(204, db.httpClient().newCall(put).execute().code());
-    var listed = new ArrayList<String>();
-    expect("unreadable_value", codeOf(() -> {
-      db.keys("binary").forEach(listed::add);
-      return null;
-    }));
-    expect(List.of("a+b é", "z"), listed.stream().sorted().toList());
+    for (var keys : List.of(db.keys("binary"), db.keys("binary").parallel())) {
+      var listed = new ArrayList<String>();
+      expect("unreadable_value", codeOf(() -> {
+        keys.forEach(listed::add);
+        return null;
+      }));
+      expect(List.of("a+b é", "z"), listed.stream().sorted().toList());
+    }
+    expect("unreadable_value", codeOf(() -> db.keys("binary").sorted().toList()));
     expect(Set.of("a+b é"), db.keys("binary", Option.prefix("a+b ")).collect(Collectors.toSet()));
+  }
+
+  static void listingEnds() throws IOException {
+    var db = connect(serve(exchange -> respond(exchange, "{\"keys\":[\"a\",\"b\"]}"))).build();
+    var keys = db.keys("b").iterator();
+    keys.next();
+    Thread.currentThread().interrupt();
+    expect("aborted", codeOf(keys::next));
+    expect(true, Thread.interrupted());
   }
 
   static boolean isInterruptedAfterLoss(String key, BiConsumer<DynamoClient, Lease> work) {

@@ -34,7 +34,7 @@ describe("operator: StepExecutor", () => {
       { ...observed, pods: [] },
       {
         token: "",
-        ca: "",
+        ca: "unused",
       },
     );
     expect(api.requests.at(-1)).to.equal("DELETE /api/v1/namespaces/shop/pods/demo-0");
@@ -43,7 +43,7 @@ describe("operator: StepExecutor", () => {
   it("restarts no pod if another one was deleted after it was observed", async () => {
     const observed = makeObservedState(makeCluster(), [{ upToDate: false }]);
     const failure = await steps
-      .execute(nextStep(observed), observed, { token: "", ca: "" })
+      .execute(nextStep(observed), observed, { token: "", ca: "unused" })
       .catch((error: unknown) => error);
     expect(isConflict(failure)).to.equal(true);
     expect(api.requests.at(-1)).to.equal("GET /api/v1/namespaces/shop/pods");
@@ -66,7 +66,7 @@ describe("operator: StepExecutor", () => {
           { ...makeObservedState(), pods: [] },
           {
             token: "",
-            ca: "",
+            ca: "unused",
           },
         );
       const failure = await restartWithUid("another").then(

@@ -101,11 +101,11 @@ final class Caller {
     return new DynamoException(code, message, null, call.attempt > 1, call, null);
   }
 
-  private boolean isAborted(BooleanSupplier isCanceled) {
+  boolean isAborted(BooleanSupplier isCanceled) {
     return isClosed || Thread.currentThread().isInterrupted() || isCanceled.getAsBoolean();
   }
 
-  private String whyAborted() {
+  String whyAborted() {
     return isClosed ? "the client is closed" : "the call was canceled";
   }
 

@@ -37,8 +37,8 @@ public final class DynamoClient implements AutoCloseable {
 
   private DynamoClient(Builder builder) {
     boolean hasCa = builder.caFile != null;
-    // A binding has a CA whether the application wants it or not, so it does not rule out the application's endpoints.
-    boolean allowsHttp = !hasCa || (builder.isCaFromBinding && !builder.areEndpointsFromBinding);
+    // A binding has a CA whether the application wants it or not, so it does not rule out a choice of plaintext.
+    boolean allowsHttp = !hasCa || (builder.isCaFromBinding && builder.hasChosenPlaintext());
     var settings = new Binding(Endpoints.parse(builder.endpoints, hasCa, allowsHttp), builder.caFile, builder.login);
     caller = new Caller(settings, builder.maxConcurrency, builder.queueTimeoutMs);
     timeoutMs = builder.timeoutMs;
@@ -154,8 +154,9 @@ public final class DynamoClient implements AutoCloseable {
    * and holds nothing in between, so it need not be closed. A full listing reads every key in the store, whatever the
    * bucket and the prefix. The only options are {@code prefix}, {@code r} and {@code timeout}, which is for each page.
    *
-   * <p>If the stream has left out a key, it throws {@link DynamoException} after it has yielded all the others: {@code
-   * key_lost} if the key has no intact copy, and {@code unreadable_value} if its name is not UTF-8.
+   * <p>If the stream has left out a key, it throws {@link DynamoException} at its end: {@code key_lost} if the key has
+   * no intact copy, and {@code unreadable_value} if its name is not UTF-8. By then, {@code forEach} has received all
+   * other keys. An operation that needs the whole stream, such as {@code sorted} or {@code toList}, delivers none.
    */
   public Stream<String> keys(String bucket, Option... options) {
     return new Listing(caller, timeoutMs, bucket, Option.collect("keys", "timeout r prefix", options)).stream();
@@ -232,6 +233,10 @@ public final class DynamoClient implements AutoCloseable {
 
     private Builder() {}
 
+    private boolean hasChosenPlaintext() {
+      return !areEndpointsFromBinding && endpoints.stream().allMatch(url -> url.matches("(?i)http://.*"));
+    }
+
     /**
      * Takes the endpoints, the CA and the credentials from the service binding in {@code $SERVICE_BINDING_ROOT}, and
      * follows their rotation. Without a binding, it uses {@code DYNAMOKV_ENDPOINTS}, {@code DYNAMOKV_CA_FILE}, {@code
@@ -259,8 +264,8 @@ public final class DynamoClient implements AutoCloseable {
 
     /**
      * The client ports of nodes, such as {@code http://127.0.0.1:8081}, or a proxy, whose URL may have a path. Without
-     * a scheme, an endpoint uses https if there is a CA, and otherwise http. The CA of a binding does not apply to the
-     * http endpoints that are given here.
+     * a scheme, an endpoint uses https if there is a CA, and otherwise http. The CA of a binding does not apply if all
+     * endpoints that are given here are http.
      */
     public Builder endpoints(String... urls) {
       endpoints = List.of(urls);

@@ -12,6 +12,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
+import java.util.Spliterator;
 import java.util.Spliterators;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
@@ -51,6 +52,12 @@ final class Listing extends Spliterators.AbstractSpliterator<String> {
     return StreamSupport.stream(this, false).onClose(() -> isClosed = true);
   }
 
+  /** A split would collect keys ahead of their consumer, and drop them if the listing then ends with an error. */
+  @Override
+  public Spliterator<String> trySplit() {
+    return null;
+  }
+
   @Override
   public boolean tryAdvance(Consumer<? super String> action) {
     while (!fetched.isEmpty() || hasMorePages) {
@@ -58,6 +65,7 @@ final class Listing extends Spliterators.AbstractSpliterator<String> {
         fetch();
         continue;
       }
+      if (caller.isAborted(() -> isClosed)) throw new DynamoException("aborted", caller.whyAborted(), null);
       String encoded = fetched.remove();
       try {
         action.accept(decode(encoded));
