@@ -194,11 +194,15 @@ export class DynamoClient extends ForeignNames {
   readonly #acquisitions = new Set<Promise<Lease>>();
 
   /**
-   * Creates a client from a service binding or the environment (see binding.ts). `options` take precedence. If they
+   * Creates a client from a service binding or the environment (see binding.ts). Defined `options` take precedence. If they
    * replace its endpoints with http ones, the binding's CA does not apply. The default of `routing` is DYNAMOKV_ROUTING, or
    * else the binding's key `routing`, unless `options` replace its endpoints.
    */
   static fromBinding(options: Partial<DynamoClientOptions> = {}, name?: string): DynamoClient {
+    // Otherwise `ca: settings.ca` would discard the binding's CA whenever that setting is absent.
+    options = Object.fromEntries(
+      Object.entries(options).filter(([, value]) => (value ?? undefined) !== undefined),
+    );
     const { ca, ...binding } = findBinding(name);
     const routing =
       options.routing ?? readRoutingVariable() ?? (binding.routing && options.endpoints === undefined);

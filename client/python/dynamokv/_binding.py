@@ -14,9 +14,10 @@ _PASSWORD_REFRESH_SECONDS = 1.0
 def find_binding(name: str | None, overrides: Mapping[str, Any]) -> dict[str, Any]:
     """Returns DynamoClient arguments from a service binding (servicebinding.io), or else from DYNAMOKV_* variables.
 
-    The binding's CA does not apply if `overrides` replaces its endpoints with http ones. Its key `routing` does not apply
-    to any other endpoints, and DYNAMOKV_ROUTING overrides that key.
+    An override that is None overrides nothing. The binding's CA does not apply if `overrides` replaces its endpoints
+    with http ones. Its key `routing` does not apply to any other endpoints, and DYNAMOKV_ROUTING overrides that key.
     """
+    overrides = {option: value for option, value in overrides.items() if value is not None}
     found = _find(name)
     variable = os.environ.get("DYNAMOKV_ROUTING", "")
     if variable not in ("", "true", "false"):

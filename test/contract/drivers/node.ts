@@ -97,8 +97,9 @@ function connect({ endpoints, binding, timeoutMs, routing, caFile, user, passwor
     ...(endpoints.length > 0 && { endpoints }),
     ...(timeoutMs !== undefined && { timeoutMs }),
     ...(routing !== undefined && { routing }),
-    ...(caFile !== undefined && { ca: readFileSync(caFile, "utf8") }),
-    ...(user !== undefined && { user, password }),
+    ca: caFile === undefined ? undefined : readFileSync(caFile, "utf8"),
+    user,
+    password,
   };
   return binding || endpoints.length === 0
     ? DynamoClient.fromBinding(options)

@@ -75,7 +75,7 @@ async def iterate(items):
 
 def connect(command):
     names = {"caFile": "ca_file", "user": "user", "password": "password", "endpoints": "endpoints"}
-    options = {name: command[field] for field, name in names.items() if command.get(field)}
+    options = {name: command.get(field) or None for field, name in names.items()}
     if "routing" in command:
         options["routing"] = command["routing"]
     if "timeoutMs" in command:
