@@ -161,6 +161,7 @@ export const DOCUMENT_MUTANTS: readonly Mutant[] = [
   {
     name: "retried_put_cancels_itself",
     breaks: "an execution counts as the duplicate of one in a history that it has ended",
+    scenario: "retries.txt",
     edits: [{ file: CELLS, search: "isEnded(each, other)", replace: "false" }],
   },
   {
