@@ -43,8 +43,10 @@ const lastAttempts = (measurements: readonly Measurement[]): Measurement[] => [
 ];
 
 export function describeFailoverRun({ date, machine, measurements }: FailoverResults): string {
-  const { version } = measurements.find(({ system }) => system === "DynamoKV")!;
-  return describeRun({ date, machine, version });
+  const version = measurements.find(({ system }) => system === "DynamoKV")?.version;
+  return version === undefined
+    ? `Measured on ${date} on ${machine}.`
+    : describeRun({ date, machine, version });
 }
 
 export function failoverReport(results: FailoverResults): string {

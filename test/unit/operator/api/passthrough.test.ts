@@ -26,7 +26,7 @@ describe("DynamoCluster fields that are passed through", () => {
       storage,
       "dataSource dataSourceRef resources storageClassName volumeMode volumeName",
     ],
-    [V1ServiceSpec, service, "externalName publishNotReadyAddresses selector"],
+    [V1ServiceSpec, service, "externalIPs externalName publishNotReadyAddresses selector"],
     [V1ServicePort, service.properties.ports.items, ""],
   ] as const;
 
