@@ -165,7 +165,8 @@ export interface DynamoClientOptions {
   /**
    * Sends a call straight to an owner of its key, at the address that the node advertises, and falls back to
    * `endpoints`. Plain requests prefer the owner in the zone of `endpoints`, so list nearby ones. It has no effect for
-   * endpoints with a path, or with `retries: 0`. Default: false, but see `fromBinding`.
+   * endpoints with a path, with a `user` but no https endpoint, or with `retries: 0`. The nodes also get your `headers`.
+   * Default: false, but see `fromBinding`.
    */
   readonly routing?: boolean | undefined;
 }
@@ -232,21 +233,27 @@ export class DynamoClient extends ForeignNames {
     this.#connections = new HttpConnections(maxConcurrency, options);
     this.#watchConnections = new HttpConnections(Number.MAX_SAFE_INTEGER, options);
     const deps = { pool, getHeaders: this.#getHeaders };
+    const watchDeps = { ...deps, budget: new RetryBudget(limits), connections: this.#watchConnections };
+    const watchCaller = new RetryingCaller(watchDeps, limits);
+    this.#watcher = new Watcher((call) => watchCaller.call(call));
+    // The table is fetched like a watch, so that it neither waits for other calls nor delays them.
+    const load = async (): Promise<RoutingTable> => {
+      const call = this.#call({ method: "GET", path: "/v1/ring", query: "", expected: [200] }, {});
+      return parseJson((await watchCaller.call(call)).response.body) as RoutingTable;
+    };
     const urls = pool.configured.map((endpoint) => new URL(endpoint));
     const router =
-      options.routing === true && limits.retries > 0 && urls.every(({ pathname }) => pathname === "/")
-        ? new Router(
-            { load: () => this.ring(), connections: this.#connections, getHeaders: this.#getHeaders },
+      options.routing === true && limits.retries > 0
+        ? Router.create(
+            { load, connections: this.#connections, getHeaders: this.#getHeaders },
             urls,
+            options.user !== undefined,
           )
         : undefined;
     this.#caller = new RetryingCaller(
       { ...deps, budget: this.#budget, connections: this.#connections, router },
       limits,
     );
-    const watchDeps = { ...deps, budget: new RetryBudget(limits), connections: this.#watchConnections };
-    const watchCaller = new RetryingCaller(watchDeps, limits);
-    this.#watcher = new Watcher((call) => watchCaller.call(call));
   }
 
   /** Reads a key. A missing key is not an error: the result is an Entry whose `value` is undefined. */

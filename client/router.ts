@@ -45,7 +45,7 @@ export interface Route {
 }
 
 interface RouterDeps {
-  /** Fetches the table from the configured endpoints. */
+  /** Fetches the table from the configured endpoints. It need not check the result. */
   readonly load: () => Promise<RoutingTable>;
   readonly connections: HttpConnections;
   readonly getHeaders: () => { readonly headers: Headers };
@@ -54,13 +54,26 @@ interface RouterDeps {
 export class Router {
   readonly #deps: RouterDeps;
   readonly #endpoints: readonly URL[];
+  readonly #scheme: string;
   #table: Table | undefined;
   #refreshAtMs = 0;
 
-  /** @param endpoints the configured ones. The first one's scheme also applies to the table's addresses. */
-  constructor(deps: RouterDeps, endpoints: readonly URL[]) {
+  /**
+   * Returns undefined if an endpoint has a path, and so is a proxy's, or if a password would go to the members in the
+   * clear: an http endpoint may be a sidecar that adds TLS.
+   *
+   * @param endpoints the configured ones
+   */
+  static create(deps: RouterDeps, endpoints: readonly URL[], hasPassword: boolean): Router | undefined {
+    const isTls = endpoints.some(({ protocol }) => protocol === "https:");
+    if (endpoints.some(({ pathname }) => pathname !== "/") || (hasPassword && !isTls)) return undefined;
+    return new Router(deps, endpoints, isTls ? "https" : "http");
+  }
+
+  private constructor(deps: RouterDeps, endpoints: readonly URL[], scheme: string) {
     this.#deps = deps;
     this.#endpoints = endpoints;
+    this.#scheme = scheme;
   }
 
   /** Returns undefined if the call should start at the configured endpoints. */
@@ -146,7 +159,7 @@ export class Router {
     positionOf(new Uint8Array(), new Uint8Array());
     const byAddress = new Map<string, Member>();
     for (const { address } of members.filter((each) => each.address !== "")) {
-      const endpoint = parseEndpoint(`${this.#endpoints[0]!.protocol}//${address}`);
+      const endpoint = parseEndpoint(`${this.#scheme}://${address}`);
       const member = this.#table?.members.get(address) ?? { endpoint, state: "unknown", inFlight: 0 };
       if (member.state === "suspended") member.state = "unknown";
       byAddress.set(address, member);

@@ -40,8 +40,8 @@ type Config struct {
 	// code client_busy after 30 seconds there. The default is 64.
 	MaxConcurrency int
 	// Routing sends a call straight to an owner of its key, at the address that the node advertises, and falls back to
-	// Endpoints. It has no effect if an endpoint has a path. If it is nil, routing is on only with a binding that asks
-	// for it, and only if you keep that binding's Endpoints.
+	// Endpoints. It has no effect if an endpoint has a path, or with a User but no https endpoint. If it is nil, routing
+	// is on only with a binding that asks for it, and only if you keep that binding's Endpoints.
 	Routing *bool
 
 	// Encoders skip an unexported field, and fmt prints only the address of a string, wherever the Config is nested.

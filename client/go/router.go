@@ -47,6 +47,7 @@ type member struct {
 type router struct {
 	client *Client
 	caFile string
+	scheme string // That of the members.
 	// It ends when the client is closed.
 	ctx  context.Context
 	stop context.CancelFunc
@@ -75,14 +76,21 @@ type routingTable struct {
 	Owners [][]uint
 }
 
-// newRouter returns nil if an endpoint has a path, and so is a proxy's, or if FIPS mode forbids MD5.
+// newRouter returns nil if an endpoint has a path, and so is a proxy's, or if FIPS mode forbids MD5. It also does if a
+// password would go to the members in the clear, because an http endpoint may be a sidecar that adds TLS.
 func newRouter(c *Client, caFile string) *router {
 	hasPath := func(e *endpoint) bool { return strings.Count(e.url, "/") > 2 }
 	if _, err := md5.New().Write([]byte{0}); err != nil || slices.ContainsFunc(c.pool.endpoints, hasPath) {
 		return nil
 	}
+	scheme := "http"
+	if slices.ContainsFunc(c.pool.endpoints, func(e *endpoint) bool { return !isPlaintext(e.url) }) {
+		scheme = "https"
+	} else if c.login.Load().user != "" {
+		return nil
+	}
 	ctx, stop := context.WithCancel(context.Background())
-	return &router{client: c, caFile: caFile, ctx: ctx, stop: stop}
+	return &router{client: c, caFile: caFile, scheme: scheme, ctx: ctx, stop: stop}
 }
 
 // route returns nil if the call should start at the configured endpoints.
@@ -157,7 +165,8 @@ func (r *router) probe(to route) {
 
 func (r *router) refresh() {
 	var table routingTable
-	response, err := r.client.send(r.ctx, &call{method: http.MethodGet, path: "/v1/ring", accepts: isOK})
+	// The lane of watches has no queue, so the fetch neither waits for other calls nor delays them.
+	response, err := r.client.send(r.ctx, &call{method: http.MethodGet, path: "/v1/ring", accepts: isOK, lane: watchLane})
 	isValid := err == nil && json.Unmarshal(response.body, &table) == nil && len(table.Owners) > 0
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
@@ -175,10 +184,9 @@ func (r *router) refresh() {
 // install needs the mutex. The connections to a member that has left close when they have been idle for long enough.
 func (r *router) install(table routingTable) {
 	configured := r.client.pool.endpoints
-	scheme, _, _ := strings.Cut(configured[0].url, "://")
 	members, zones := map[string]*member{}, map[string]bool{table.Zone: true}
 	for _, each := range table.Members {
-		address := scheme + "://" + each.Address
+		address := r.scheme + "://" + each.Address
 		if _, err := url.Parse(address); err != nil || each.Address == "" {
 			continue
 		}

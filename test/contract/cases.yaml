@@ -389,19 +389,23 @@ cases:
 
 # The cases of the section "Routing". Each has a new process, whose client reads a binding with one endpoint. That serves a
 # table of `members` scripted servers (default: 6), with three replicas. A member refuses a request for another cluster.
-# Every call must succeed. The other fields of a case are:
+# Every call for a key must succeed. The other fields of a case are:
 #
 #   zone      the endpoint's. With it, the members are spread over zone-0, zone-1 and zone-2.
 #   key       the binding's key `routing` (default: "true"), or null if it has none
 #   variable  DYNAMOKV_ROUTING
 #   option    the client's option
 #   proxy     the application passes the endpoint itself, and the binding has another one
+#   also      with `proxy`, a second endpoint, in which PORT is the port of the first
+#   password  the binding has a user and a password
 #
 # The fields of a step are:
 #
 #   members        from now on, they respond with "ok", "slow", "hang up" or an error, or even to probes with "silence",
 #                  or they are "closed"
 #   table          from now on, it has these fields, or is "refused", or has "first owners down" or "unknown hosts"
+#   timesOut       instead of the calls, makes a listing, while the endpoint answers nothing but requests for the table
+#   gathers        the endpoint withholds its responses until this many requests are waiting there
 #   waitMs         waits before the calls
 #   call           the kind of its calls (default: put), each of which has its own key
 #   settles        makes calls until 64 in a row reach only this server
@@ -446,6 +450,16 @@ routing:
   - { name: or by the variable, variable: "false", steps: *unrouted }
   - { name: or by the option, option: false, steps: *unrouted }
   - { name: or if every member owns every key, members: 3, steps: *unrouted }
+  - { name: or if a password would go to the members in the clear, password: true, steps: *unrouted }
+
+  - name: members are not reached over http if any endpoint is https
+    proxy: true
+    option: true
+    also: https://127.0.0.1:1
+    steps: *unrouted
+
+  - name: the table is fetched beside 64 calls in flight
+    steps: [{ gathers: 65, call: get, times: 64, atOnce: true, to: [endpoint] }]
 
   - name: a table that is refused fails no call
     steps: [{ table: refused }, { waitMs: 300, times: 100, to: [endpoint] }]
@@ -465,6 +479,16 @@ routing:
       - *routed
       - { members: silence, to: [first owner, endpoint], attempt: 2 }
       - { times: 100, to: [endpoint] }
+
+  - name: a silent member leaves time for the endpoints, even if they have timed out before
+    proxy: true
+    option: true
+    also: http://localhost:PORT
+    timeoutMs: 4000
+    steps:
+      - *routed
+      - { timesOut: true }
+      - { members: silence, call: get }
 
   - name: members that refuse connections fail no call
     steps: [*routed, { members: closed, times: 100, to: [endpoint] }]

@@ -27,6 +27,8 @@ export interface RoutingCase {
   readonly variable?: string;
   readonly option?: boolean;
   readonly proxy?: boolean;
+  readonly also?: string;
+  readonly password?: boolean;
   readonly timeoutMs?: number;
   readonly steps: readonly Step[];
 }
@@ -43,6 +45,8 @@ interface Step {
   readonly members?: Behavior;
   readonly endpointFails?: number;
   readonly table?: Partial<RoutingTable> | "refused" | "first owners down" | "unknown hosts";
+  readonly timesOut?: boolean;
+  readonly gathers?: number;
   readonly waitMs?: number;
 }
 
@@ -79,7 +83,13 @@ export async function runRoutingCase(commandLine: string, testCase: RoutingCase)
   const { members = 6, key = "true", variable, option, proxy = false, timeoutMs = 60_000 } = testCase;
   const cluster = await ScriptedCluster.start(members, testCase.zone);
   const root = mkdtempSync(path.join(os.tmpdir(), "dynamokv-bindings-"));
-  const files = { type: "dynamokv", uri: proxy ? "http://127.0.0.1:1" : cluster.url, routing: key };
+  const files = {
+    type: "dynamokv",
+    uri: proxy ? "http://127.0.0.1:1" : cluster.url,
+    routing: key,
+    ...(testCase.password && { username: "shop", password: "s3cret" }),
+  };
+  const also = testCase.also?.replace("PORT", new URL(cluster.url).port) ?? [];
   mkdirSync(path.join(root, "store"));
   for (const [name, text] of Object.entries(files))
     if (text !== null) writeFileSync(path.join(root, "store", name), text);
@@ -90,7 +100,7 @@ export async function runRoutingCase(commandLine: string, testCase: RoutingCase)
   });
   const client = {
     client: "routing",
-    endpoints: proxy ? [cluster.url] : [],
+    endpoints: proxy ? [cluster.url, also].flat() : [],
     binding: true,
     routing: option,
     timeoutMs,
@@ -108,6 +118,10 @@ export async function runRoutingCase(commandLine: string, testCase: RoutingCase)
   async function runStep(step: Step): Promise<void> {
     cluster.change(step);
     await sleep(step.waitMs ?? 0);
+    if (step.timesOut) {
+      const { error } = await driver.run({ ...client, call: "list", bucket: BUCKET });
+      return void expect(error?.code).to.equal("timeout");
+    }
     const { settles, to, times = 1, attempt } = step;
     if (settles !== undefined)
       return void (await until(`calls go to the ${settles}`, async () => {
@@ -162,6 +176,10 @@ class ScriptedCluster {
   #refusesTable = false;
   #behavior: Behavior = "ok";
   #endpointFails = 0;
+  #isEndpointSilent = false;
+  #gathers = 0;
+  /** Resumes each request that the endpoint is withholding. */
+  readonly #gathered = new Set<() => void>();
 
   private constructor(members: number) {
     this.#members = Array.from({ length: members }, (_, i) => this.#createServer(i));
@@ -197,7 +215,14 @@ class ScriptedCluster {
     return `http://${addressOf(this.#endpoint)}`;
   }
 
-  change({ members = this.#behavior, endpointFails = 0, table = {} }: Step): void {
+  change({
+    members = this.#behavior,
+    endpointFails = 0,
+    table = {},
+    timesOut = false,
+    gathers = 0,
+  }: Step): void {
+    [this.#isEndpointSilent, this.#gathers] = [timesOut, gathers];
     [this.#behavior, this.#endpointFails] = [members, endpointFails];
     if (members === "closed") for (const server of this.#members) server.close().closeAllConnections();
     const current = this.#table;
@@ -236,6 +261,7 @@ class ScriptedCluster {
     let connections = 0;
     const serve = async (request: http.IncomingMessage, response: http.ServerResponse): Promise<void> => {
       await once(request.resume(), "end").catch(() => undefined);
+      if (index === ENDPOINT && this.#gathers > 0) await this.#gather(response);
       const reply = await this.#respond(index, request);
       if (reply === "hang up") request.socket.destroy();
       else if (reply !== "silence")
@@ -253,6 +279,16 @@ class ScriptedCluster {
     });
   }
 
+  #gather(response: http.ServerResponse): Promise<void> {
+    return new Promise((resume) => {
+      this.#gathered.add(resume);
+      response.once("close", () => this.#gathered.delete(resume));
+      if (this.#gathered.size < this.#gathers) return;
+      this.#gathers = 0;
+      for (const each of this.#gathered) each();
+    });
+  }
+
   async #respond(
     server: number,
     { method, url = "", headers }: http.IncomingMessage,
@@ -261,6 +297,7 @@ class ScriptedCluster {
       return this.#refusesTable
         ? errorResponse(404, { code: "not_found" })
         : { status: 200, body: JSON.stringify(this.#table) };
+    if (server === ENDPOINT && this.#isEndpointSilent) return "silence";
     const key = /^\/v1\/kv\/b+\/([^?]+)/.exec(url)?.[1];
     const received = key === undefined ? [] : (this.received.get(decodeURIComponent(key)) ?? []);
     if (key !== undefined) this.received.set(decodeURIComponent(key), received);

@@ -19,7 +19,7 @@ from ._endpoints import Endpoint, EndpointPool, parse_endpoints
 from ._error import DynamoError
 from ._options import ClientOptions, check_options
 from ._queue import CallQueue
-from ._router import Route, Router
+from ._router import Route, Router, may_route
 from ._runtime import CaFile, Request, Response, Runtime, Stop, Watchdog
 
 MIN_ATTEMPT_S = 0.05
@@ -99,9 +99,9 @@ class Caller:
         configured = parse_endpoints(urls, has_ca="ca_file" in options)
         self._pool = EndpointPool(configured, self.runtime, self._probe_headers)
         self._router: Router | None = None
-        if options.get("routing") and self.retries > 0 and not any(each.url.path for each in configured):
+        if options.get("routing") and self.retries > 0 and may_route(configured, self._user is not None):
             self._router = Router(configured, self.runtime, self._probe_headers,
-                                  partial(self.call, Call("GET", "/v1/ring", {}, {})))
+                                  lambda: self.call(Call("GET", "/v1/ring", {}, {}), Stop()))
         self.clone: Callable[[], Caller] = partial(Caller, urls, create_runtime, given)
         self._clock = ClusterClock()
         # By request ID, the stamps of writes that failed before any node had reported the cluster time.
@@ -132,7 +132,7 @@ class Caller:
         await self.runtime.close()
 
     async def call(self, call: Call, stop: Stop | None = None) -> Result:
-        """Only watches and leases have a `stop`. They neither wait for other calls nor use up their retries."""
+        """Only watches, leases and the router pass a `stop`. They neither wait for other calls nor use up their retries."""
         if stop is None:
             return await self._call_in_turn(self._queue, call, Stop(), self.budget)
         call = replace(call, is_paced=False)
@@ -278,7 +278,7 @@ class Caller:
         timeout = max(0.001, deadline - time.monotonic())
         watchdog = None
         if len(tried) < self.retries:
-            if not self._pool.is_last_responsive(endpoint):
+            if route is not None or not self._pool.is_last_responsive(endpoint):
                 # Leave time for a retry: a request can be stuck on a node that answers probes, or behind a proxy.
                 timeout = max(min(timeout, MIN_ATTEMPT_S), timeout / 2)
             interval = _WATCH_CHECK_S if call.wait else _CALL_CHECK_S

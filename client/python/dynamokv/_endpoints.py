@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import urlsplit
 
 from ._error import DynamoError, invalid
-from ._runtime import Request, Runtime, Stop
+from ._runtime import Request, Runtime, Stop, try_spawn
 
 _MIN_COOLDOWN_S = 0.2
 _MAX_COOLDOWN_S = 10
@@ -83,7 +83,7 @@ class EndpointPool:
         for endpoint in self.endpoints:
             if endpoint.is_silent and monotonic_s >= endpoint.cooldown_until and len(self.endpoints) > 1:
                 endpoint.cooldown_until = monotonic_s + 2 * _MAX_PROBE_S
-                self._runtime.spawn(self._responds(endpoint, _MAX_PROBE_S))
+                try_spawn(self._runtime, self._responds(endpoint, _MAX_PROBE_S))
 
         def rank(endpoint: Endpoint) -> tuple[int, bool, bool]:
             # Another attempt on a node that has responded is more promising than the first on a silent one.
@@ -135,7 +135,8 @@ class EndpointPool:
     async def _responds_soon(self, endpoint: Endpoint, timeout: float) -> bool:
         """A late probe is left to finish, because giving it up would cost a slow node a new connection."""
         started_at = time.monotonic()
-        self._runtime.spawn(self._responds(endpoint, max(timeout, _MAX_PROBE_S)))
+        if not try_spawn(self._runtime, self._responds(endpoint, max(timeout, _MAX_PROBE_S))):
+            return await self._responds(endpoint, timeout)
         while endpoint.responded_at < started_at and time.monotonic() < started_at + timeout:
             await self._runtime.sleep(_POLL_S, Stop())
         return endpoint.responded_at >= started_at

@@ -18,7 +18,7 @@ from urllib.parse import unquote_to_bytes
 
 from ._endpoints import Endpoint
 from ._error import DynamoError
-from ._runtime import Request, Response, Runtime, Stop
+from ._runtime import Request, Response, Runtime, Stop, try_spawn
 
 _REFRESH_S = 5
 _SLOW_REFRESH_S = 60  # for a cluster in which every node owns every key
@@ -73,11 +73,18 @@ class Route:
         return True
 
 
+def may_route(endpoints: Sequence[Endpoint], has_password: bool) -> bool:
+    """An endpoint with a path is a proxy's. An http one may be a sidecar that adds TLS, which a password must not bypass."""
+    is_tls = any(each.url.scheme == "https" for each in endpoints)
+    return not any(each.url.path for each in endpoints) and (is_tls or not has_password)
+
+
 class Router:
     def __init__(self, endpoints: Sequence[Endpoint], runtime: Runtime, headers: Callable[[], Mapping[str, str]],
                  load: Callable[[], Awaitable[Response]]) -> None:
-        """`load` fetches the table from the configured `endpoints`. The first one's scheme also applies to members."""
+        """`load` fetches the table from the configured `endpoints`."""
         self._endpoints, self._runtime, self._headers, self._load = endpoints, runtime, headers, load
+        self._scheme = "https" if any(each.url.scheme == "https" for each in endpoints) else "http"
         self._table: _Table | None = None
         self._refresh_at = 0.0
 
@@ -87,7 +94,7 @@ class Router:
             return None
         if time.monotonic() >= self._refresh_at:
             self._refresh_at = time.monotonic() + _REFRESH_S
-            self._runtime.spawn(self._refresh())
+            try_spawn(self._runtime, self._refresh())
         table = self._table
         if table is None or time.monotonic() >= table.expires_at:
             return None
@@ -96,7 +103,7 @@ class Router:
         member = first if "If-Match" in headers or "If-None-Match" in headers or query.get("consistent") else nearest
         if member is not None and member.state == "unknown":
             member.state = "suspended"
-            self._runtime.spawn(self._probe(member, table.headers))
+            try_spawn(self._runtime, self._probe(member, table.headers))
         if member is None or member.state != "ready":
             return None
         member.in_flight.add(route := Route(table, member))
@@ -132,7 +139,7 @@ class Router:
         members: dict[str, _Member] = {}
         for address in filter(None, (each["address"] for each in table["members"])):
             members[address] = known.get(address) or _Member(
-                hosts.get(address) or Endpoint(f"{self._endpoints[0].url.scheme}://{address}", has_ca=False))
+                hosts.get(address) or Endpoint(f"{self._scheme}://{address}", has_ca=False))
             if members[address].state == "suspended":
                 members[address].state = "unknown"
         zones = {table["zone"], *(each["zone"] for each in table["members"] if each["address"] in hosts)}

@@ -176,3 +176,13 @@ class Runtime(Protocol):
         """Runs the coroutine to its end even if the task that awaits it is canceled."""
 
     async def close(self) -> None: ...
+
+
+def try_spawn(runtime: Runtime, coroutine: Coroutine[Any, Any, object]) -> bool:
+    """Starts work that a call can do without. Returns False if no thread can start, as in `atexit` on Python 3.12."""
+    try:
+        runtime.spawn(coroutine)
+    except RuntimeError:
+        coroutine.close()
+        return False
+    return True

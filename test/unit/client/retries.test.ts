@@ -180,8 +180,12 @@ describe("DynamoClient: retries", () => {
   });
 
   it("with routing, prefers none of the zones that its endpoints are in", async () => {
-    const first = await serve(() => oneValue("first"));
-    const second = await serve(() => oneValue("second"));
+    const serveAs = (name: string): Promise<ScriptedServer> =>
+      serve(({ target }) =>
+        target.startsWith("/v1/ring") ? { status: 200, body: JSON.stringify(table) } : oneValue(name),
+      );
+    const first = await serveAs("first");
+    const second = await serveAs("second");
     const members = [first, second].map(({ endpoint }, i) => ({
       address: new URL(endpoint).host,
       zone: `zone-${i}`,
@@ -189,7 +193,6 @@ describe("DynamoClient: retries", () => {
     }));
     const table = { clusterId: "c", replicas: 1, zone: "zone-1", members, owners: [[0, 1]] };
     const client = connect({ routing: true }, first.endpoint, second.endpoint);
-    client.ring = async () => table as never;
     while (!first.requests.some(({ headers }) => "x-dynamo-cluster" in headers)) await client.get("b", "k");
     for (let i = 0; i < 2; i++) expect((await client.get("b", "k")).text()).to.equal("first");
   });

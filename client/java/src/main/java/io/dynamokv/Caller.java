@@ -60,12 +60,13 @@ final class Caller {
     this.queueTimeoutMs = queueTimeoutMs;
     login = binding.login();
     authorization = login.get();
-    router = binding.routing() ? Router.create(endpoints.urls, this::fetchTable, this::probe) : null;
+    router = binding.routing() ? Router.create(endpoints.urls, authorization != null, this::fetchTable, this::probe) : null;
   }
 
   private JsonObject fetchTable() {
     var call = new Call<>("GET", "/v1/ring", Map.of(), Headers.of(), null, Reply::json);
     call.timeoutMs = TABLE_TIMEOUT_MS;
+    call.skipsQueue = true;
     return execute(call);
   }
 

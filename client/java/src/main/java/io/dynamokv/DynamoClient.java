@@ -314,8 +314,9 @@ public final class DynamoClient implements AutoCloseable {
 
     /**
      * Sends a call straight to an owner of its key, at the address that the node advertises, and falls back to the
-     * endpoints. It has no effect if an endpoint has a path. It is off by default. After {@link #binding()}, the default
-     * is {@code DYNAMOKV_ROUTING}, or else the binding's key {@code routing}, unless you replace its endpoints.
+     * endpoints. It has no effect if an endpoint has a path, or with credentials but no https endpoint. It is off by
+     * default. After {@link #binding()}, the default is {@code DYNAMOKV_ROUTING}, or else the binding's key
+     * {@code routing}, unless you replace its endpoints.
      */
     public Builder routing(boolean isOn) {
       routing = isOn;

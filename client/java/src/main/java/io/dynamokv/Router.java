@@ -48,6 +48,8 @@ final class Router {
   private record Owners(Route first, Route nearest) {}
 
   private final List<String> endpoints;
+  /** That of the members. */
+  private final String scheme;
   private final Supplier<JsonObject> load;
   private final Predicate<Route> probe;
   private final MessageDigest md5;
@@ -59,23 +61,28 @@ final class Router {
   private long refreshAtMs = Long.MIN_VALUE;
 
   /**
-   * Returns null if an endpoint has a path, and so is a proxy's, or if FIPS mode forbids MD5.
+   * Returns null if an endpoint has a path, and so is a proxy's, or if FIPS mode forbids MD5. It also does if a
+   * password would go to the members in the clear, because an http endpoint may be a sidecar that adds TLS.
    *
-   * @param endpoints the configured ones. The first one's scheme also applies to the table's addresses.
+   * @param endpoints the configured ones
    * @param load fetches the table from them
    * @param probe tells whether a member accepts a trivial request
    */
-  static Router create(List<String> endpoints, Supplier<JsonObject> load, Predicate<Route> probe) {
+  static Router create(List<String> endpoints, boolean hasPassword, Supplier<JsonObject> load, Predicate<Route> probe) {
     if (endpoints.stream().anyMatch(url -> !HttpUrl.get(url).encodedPath().equals("/"))) return null;
+    boolean isTls = endpoints.stream().anyMatch(url -> HttpUrl.get(url).isHttps());
+    if (hasPassword && !isTls) return null;
     try {
-      return new Router(endpoints, load, probe, MessageDigest.getInstance("MD5"));
+      return new Router(endpoints, isTls ? "https" : "http", load, probe, MessageDigest.getInstance("MD5"));
     } catch (NoSuchAlgorithmException forbidden) {
       return null;
     }
   }
 
-  private Router(List<String> endpoints, Supplier<JsonObject> load, Predicate<Route> probe, MessageDigest md5) {
+  private Router(
+      List<String> endpoints, String scheme, Supplier<JsonObject> load, Predicate<Route> probe, MessageDigest md5) {
     this.endpoints = endpoints;
+    this.scheme = scheme;
     this.load = load;
     this.probe = probe;
     this.md5 = md5;
@@ -147,7 +154,6 @@ final class Router {
       refreshAtMs = monotonicMs() + SLOW_REFRESH_MS;
       return;
     }
-    String scheme = HttpUrl.get(endpoints.get(0)).scheme();
     var current = new HashMap<String, Member>();
     var zones = new HashSet<>(Set.of(table.get("zone")));
     // By index, with null for a member that cannot be used.
@@ -192,6 +198,10 @@ final class Router {
   private static void inBackground(Runnable task) {
     var thread = new Thread(task, "dynamokv-routing");
     thread.setDaemon(true);
-    thread.start();
+    try {
+      thread.start();
+    } catch (OutOfMemoryError noMoreThreads) {
+      // The call goes on without routing, and a later one tries again.
+    }
   }
 }
