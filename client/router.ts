@@ -102,7 +102,8 @@ export class Router {
     return {
       endpoint: member.endpoint,
       headers: table.headers,
-      release: () => void (member.inFlight -= 1),
+      // undici frees a connection only in the next iteration of the event loop. Until then it would open another.
+      release: () => void setImmediate(() => (member.inFlight -= 1)),
       record: (error) => this.#record(member, error),
     };
   }
