@@ -243,6 +243,7 @@ function withRequests(
 
 /** Whether the reads after the fault are explained, and the responses during it are those of two separate requests. */
 async function isStaleInFault(player: Player, history: History, seen: Observation): Promise<boolean> {
+  if (retriedIn(history).every((request) => isOverwrite(player, request))) return false;
   const matchesAfter = ({ reads }: Observation): boolean => reads.join("|") === seen.reads.join("|");
   const matchesDuring = (each: Observation): boolean => summarizeFault(each) === summarizeFault(seen);
   return (
