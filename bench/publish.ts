@@ -6,16 +6,15 @@ import type { Comparison } from "./comparison.ts";
 import { describeFailoverRun, failoverChart, failoverReport } from "./failover/report.ts";
 import type { FailoverResults } from "./failover/summary.ts";
 import { overloadChart } from "./overload/chart.ts";
-import { overloadOverview, type OverloadResults } from "./overload/report.ts";
+import { overloadOverview, type OverloadResults, overloadSummary } from "./overload/report.ts";
 import {
-  describeRun,
   markdownLatencies,
   markdownOverview,
   markdownReport,
   replaceGeneratedSection,
   svgChart,
 } from "./report.ts";
-import { scaleCharts, scaleReport, type ScaleResults } from "./scale/report.ts";
+import { describeScaleRuns, scaleCharts, scaleReport, type ScaleResults } from "./scale/report.ts";
 import { ROOT } from "./system.ts";
 
 /** Stores the published results, and generates the charts and the tables of the docs from them. */
@@ -28,7 +27,6 @@ export const PAGE = "docs/concepts/benchmarks.md";
 const TABLES = "bench/README.md";
 export const FAILOVER_RESULTS = "bench/failover/results.json";
 export const SCALE_RESULTS = "bench/scale/results.json";
-export const SCALE_PAGE = "docs/concepts/benchmarks-scale.md";
 
 /** Published results must describe what users run, so this throws unless Node.js has the image's major version. */
 export function assertImageNodeVersion(): void {
@@ -59,7 +57,8 @@ const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
   [SCALE_RESULTS]: (json) => {
     const results = JSON.parse(json) as ScaleResults;
     return [
-      { path: SCALE_PAGE, section: "results", text: scaleReport(results) },
+      { path: PAGE, section: "scale", text: describeScaleRuns(results) },
+      { path: TABLES, section: "scale", text: scaleReport(results) },
       ...Object.entries(scaleCharts(results)).map(([name, text]) => ({
         path: `docs/pictures/${name}`,
         text,
@@ -76,7 +75,7 @@ const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
   [OVERLOAD_RESULTS]: (json) => {
     const results = JSON.parse(json) as OverloadResults;
     return [
-      { path: PAGE, section: "overload", text: describeRun(results) },
+      { path: PAGE, section: "overload", text: overloadSummary(results) },
       { path: TABLES, section: "overload", text: overloadOverview(results) },
       { path: "docs/pictures/benchmark-overload.svg", text: overloadChart(results) },
     ];
@@ -112,19 +111,12 @@ export async function generateFiles(
     files[path] =
       section === undefined
         ? text
-        : await formatFile(
-            path,
-            replaceGeneratedSection(files[path] ?? readPage(path, section), section, text),
-          );
+        : await formatFile(path, replaceGeneratedSection(files[path] ?? read(path), section, text));
   return files;
 }
 
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 const exists = (path: string): boolean => existsSync(join(ROOT, path));
-
-/** The first results of a benchmark create its page, so that the text can be written around them. */
-const readPage = (path: string, section: string): string =>
-  exists(path) ? read(path) : `<!-- generated: ${section} -->\n<!-- end -->\n`;
 
 function write(path: string, text: string): void {
   writeFileSync(join(ROOT, path), text);

@@ -48,9 +48,11 @@ const OUTDATED_COMMITS = new Set([
   "834e8414",
   "89e7b4af",
   "bb31ffb8",
+  "c0897095",
   "c576ac4c",
   "c5f0fab9",
   "d9c895aa",
+  "ee47c1c9",
 ]);
 
 export const isOutdated = (commit: string): boolean => OUTDATED_COMMITS.has(commit);

@@ -57,7 +57,7 @@ const CAPACITY_SECONDS = { warmup: 10, measured: 15 };
 const RAMP = [5, 15, 30];
 /** This share of each second's requests must succeed, from at most this long after the load has fallen. */
 const RECOVERY = { share: 0.95, maxSeconds: 10, observedSeconds: 12 };
-const PUBLISHED_SCENARIOS = ["http-gets", "tls-gets", "redis-gets", "step"];
+const PUBLISHED_SCENARIOS = ["http-gets", "tls-gets", "redis-gets", "redis-tls", "step"];
 const CHART = join(BENCH_DIRECTORY, "overload.svg");
 
 const positive = (text: string): number => parseCount(text, { min: 1, max: 10_000_000 });
@@ -87,8 +87,10 @@ const program = new Command("npm run bench:overload --")
   .addOption(
     new Option(
       "--publish",
-      `run ${PUBLISHED_SCENARIOS.join(", ")}, write ${OVERLOAD_RESULTS}, and update the chart and the table`,
-    ).conflicts(["only", "load", "loadAfter", "seconds", "warmup", "deadlineMs", "valueBytes", "commit"]),
+      `run ${PUBLISHED_SCENARIOS.join(", ")} three times each, write ${OVERLOAD_RESULTS}, and update the chart and the tables`,
+    )
+      .conflicts(["only", "load", "loadAfter", "seconds", "warmup", "deadlineMs", "valueBytes", "commit"])
+      .implies({ runs: 3 }),
   );
 
 async function main(options: Options): Promise<void> {

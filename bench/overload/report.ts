@@ -1,3 +1,4 @@
+import { median } from "../median.ts";
 import { describeRun, formatInteger, markdownTable } from "../report.ts";
 
 /** The results of the overload benchmark, and their tables. */
@@ -76,6 +77,20 @@ const cellsOf = (run: Run): string[] => [
 
 export const describeConditions = ({ date, machine, version }: OverloadResults): string =>
   `Measured on ${date} on ${machine}, with DynamoKV at commit ${version}.`;
+
+/** The table for users, with the median and the worst of each scenario's runs. */
+export function overloadSummary(results: OverloadResults): string {
+  const rows = [...new Set(results.runs.map(({ title }) => title))].map((title) => {
+    const seconds = results.runs.flatMap((run) =>
+      run.title === title ? (run.recoverySeconds ?? Infinity) : [],
+    );
+    const cells = [median(seconds), Math.max(...seconds)].map((each) =>
+      each === Infinity ? "too slow" : `${each} s`,
+    );
+    return [title, ...cells];
+  });
+  return `${markdownTable(["Scenario", "Median recovery", "Worst recovery"], rows, 1)}\n\n${describeRun(results)}`;
+}
 
 /** The table in bench/README.md. */
 export function overloadOverview(results: OverloadResults): string {

@@ -15,7 +15,7 @@ import {
   storeKeys,
 } from "../comparison.ts";
 import { buildGenerator } from "../generator.ts";
-import { assertImageNodeVersion, publish, SCALE_PAGE, SCALE_RESULTS } from "../publish.ts";
+import { assertImageNodeVersion, publish, SCALE_RESULTS } from "../publish.ts";
 import { formatInteger } from "../report.ts";
 import { BENCH_DIRECTORY, describeMachine, ROOT, type SystemUnderTest, withSystems } from "../system.ts";
 import { loadOf } from "../workloads.ts";
@@ -86,9 +86,10 @@ const program = new Command("npm run bench:scale --")
     new Option("--output <format>", "format of the report").choices(["text", "json"]).default("text"),
   )
   .addOption(
-    new Option("--publish", `write to ${SCALE_RESULTS} and ${SCALE_PAGE}; requires a clean commit`).conflicts(
-      "quick",
-    ),
+    new Option(
+      "--publish",
+      `write to ${SCALE_RESULTS}, and update the charts and the tables; requires a clean commit`,
+    ).conflicts("quick"),
   )
   .addHelpText(
     "after",

@@ -5,6 +5,7 @@ import { median } from "../median.ts";
 import {
   CHART_STYLE,
   cpuMsOf,
+  describeRun,
   failedIn,
   formatFigure,
   formatInteger,
@@ -97,30 +98,37 @@ function requestsOf(clusters: readonly ClusterResult[]): { group: string; row: R
 const clustersOf = (...parts: (Part | undefined)[]): ClusterResult[] =>
   parts.flatMap((part) => part?.clusters ?? []);
 
-/** A section for each part that has run. The charts are linked as from a page in docs/concepts. */
+/** A section for each part that has run. The charts are linked as from bench/README.md. */
 export function scaleReport(results: ScaleResults): string {
   const { keys, "low-memory": lowMemory, nodes, simulator } = results;
   const sections = [];
   if (keys !== undefined || lowMemory !== undefined)
     sections.push(
-      "## More keys",
+      "### More keys",
       ...clusterSection(clustersOf(keys, lowMemory), KEYS_CHART),
       conditionsOf(results, ["keys", "low-memory"]),
     );
   if (nodes !== undefined)
     sections.push(
-      "## More nodes",
+      "### More nodes",
       ...clusterSection(nodes.clusters, NODES_CHART),
       conditionsOf(results, ["nodes"]),
     );
   if (simulator !== undefined)
     sections.push(
-      "## Simulated clusters",
+      "### Simulated clusters",
       simulationTable(simulator.simulations),
       "The times are virtual. That of tombstone collection includes the wait for its default interval and grace period.",
       conditionsOf(results, ["simulator"]),
     );
   return sections.join("\n\n");
+}
+
+/** Says on the page for users when and where its figures were measured. */
+export function describeScaleRuns({ keys, nodes }: ScaleResults): string {
+  return Object.entries({ Keys: keys, Nodes: nodes })
+    .flatMap(([title, part]) => (part === undefined ? [] : `- **${title}.** ${describeRun(part)}`))
+    .join("\n");
 }
 
 function clusterSection(clusters: readonly ClusterResult[], chartFile: string): string[] {
@@ -144,10 +152,10 @@ function clusterSection(clusters: readonly ClusterResult[], chartFile: string): 
     `CPU time is per request and summed over the nodes. The second CPU time, p50 and p99 are at ${rate} requests per second. ` +
     `Each figure is the median of up to ${rounds} rounds of ${seconds} s, on random keys with values of ${valueBytes} bytes.` +
     (requests.includes(DISTURBED)
-      ? ` ${DISTURBED} marks a figure with a round that stayed [disturbed](benchmarks.md#method) when it was repeated.`
+      ? ` ${DISTURBED} marks a figure with a round that stayed [disturbed](#method) when it was repeated.`
       : "");
   return [
-    `![CPU time per request in each cluster](../pictures/${chartFile})`,
+    `![CPU time per request in each cluster](../docs/pictures/${chartFile})`,
     requests,
     method,
     tableOf(
@@ -209,10 +217,9 @@ function conditionsOf(results: ScaleResults, names: readonly PartName[]): string
     .flatMap((name) => {
       const part = results[name];
       if (part === undefined) return [];
-      const { version, date, nodeVersion, machine, problems } = part;
       return [
-        `- The part \`${name}\` measured \`${version}\` on ${date}, with Node.js ${nodeVersion} on ${machine}.`,
-        ...problems.map((problem) => `- **A step failed**: \`${problem.replaceAll(/[\s`]+/g, " ")}\``),
+        `- The part \`${name}\` ran on Node.js ${part.nodeVersion}. ${describeRun(part)}`,
+        ...part.problems.map((problem) => `- **A step failed**: \`${problem.replaceAll(/[\s`]+/g, " ")}\``),
       ];
     })
     .join("\n");

@@ -119,7 +119,7 @@ describe("scale report", () => {
   });
 
   it("leaves out the parts that have not run", () => {
-    expect(scaleReport({ nodes }).match(/^## .*/gm)).to.deep.equal(["## More nodes"]);
+    expect(scaleReport({ nodes }).match(/^### .*/gm)).to.deep.equal(["### More nodes"]);
     expect(scaleCharts({ nodes })).to.have.keys("benchmark-scale-nodes.svg");
   });
 });
