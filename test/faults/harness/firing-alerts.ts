@@ -87,7 +87,7 @@ export function assertRecommends({ code, action }: HealthIssue, remedy: RegExp):
       readFileSync(RUNBOOK, "utf8"),
     ) ?? [];
   expect(action).to.match(remedy);
-  expect(steps, code).to.match(remedy);
+  expect(steps.replaceAll(/\s+/g, " "), code).to.match(remedy);
   // The runbook cannot contain a command that names a node of this cluster.
   const commands = (action.match(/`[^`]+`/g) ?? []).filter((command) => !/node-\d/.test(command));
   for (const command of commands) expect(steps, code).to.include(command);
