@@ -14,7 +14,7 @@ import {
   type RouteResponse,
   ROUTES,
 } from "../common/api/routes.ts";
-import { secureEndpoints } from "./endpoints.ts";
+import { parseEndpoint, secureEndpoints } from "./endpoints.ts";
 import { DynamoError } from "./errors.ts";
 import {
   type HttpResponse,
@@ -28,7 +28,6 @@ import {
   namePath,
 } from "./http.ts";
 import { type Key, type Name, toBucketKey } from "./options.ts";
-import { parseEndpoint } from "./routing.ts";
 
 /** Client for a node's admin API, and helpers that fail over between several nodes. */
 

@@ -19,7 +19,7 @@ import {
 import { findBinding, readRoutingVariable } from "./binding.ts";
 import { type ChangedKey, type ChangePage, followChanges } from "./changes.ts";
 import { DocumentHandle, type DocumentOperation, type DocumentSnapshot, type Path } from "./document.ts";
-import { arePlaintext, secureEndpoints } from "./endpoints.ts";
+import { arePlaintext, EndpointPool, secureEndpoints } from "./endpoints.ts";
 import { contextOf, nameOf, parseDate, Entry, Sibling } from "./entry.ts";
 import { DynamoError } from "./errors.ts";
 import { ForeignNames } from "./foreign-names.ts";
@@ -80,7 +80,6 @@ import {
   type RetryingCallerDeps,
 } from "./retry.ts";
 import { Router } from "./router.ts";
-import { EndpointPool } from "./routing.ts";
 import { type Change, NO_CHANGE, updateValue } from "./update.ts";
 import { encodeValue, type Value } from "./value.ts";
 import { type Watch, Watcher } from "./watch.ts";

@@ -1,7 +1,8 @@
+import { createHash } from "node:crypto";
 import { CLUSTER_HEADER, type RoutingTable } from "../common/api/http.ts";
+import { parseEndpoint } from "./endpoints.ts";
 import type { DynamoError } from "./errors.ts";
 import type { HttpConnections } from "./http.ts";
-import { parseEndpoint, partitionOf, positionOf } from "./routing.ts";
 
 /**
  * Sends a call's first attempt straight to an owner of its key, which saves a hop (Dynamo §6.4). The rules are under
@@ -189,4 +190,29 @@ export class Router {
 function decode(segment: string): Uint8Array {
   const latin1 = segment.replace(/%(..)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)));
   return Buffer.from(latin1, "latin1");
+}
+
+/**
+ * A key's position on the ring: the MD5 of the bucket length (LEB128 varint), the bucket and the key (Dynamo
+ * §4.2). A test checks that this matches the nodes (node/core/ring/ring.ts). A mismatch would only cost a
+ * hop, because every node serves every key.
+ */
+export function positionOf(bucket: Uint8Array, key: Uint8Array): Uint8Array {
+  return createHash("md5").update(varint(bucket.length)).update(bucket).update(key).digest();
+}
+
+/** The top bits of the position. `partitionCount` is a power of two, up to 65,536. */
+export function partitionOf(position: Uint8Array, partitionCount: number): number {
+  return Math.floor((((position[0]! << 8) | position[1]!) * partitionCount) / 65_536);
+}
+
+function varint(value: number): Uint8Array {
+  const bytes: number[] = [];
+  let rest = value;
+  while (rest >= 0x80) {
+    bytes.push((rest % 0x80) | 0x80);
+    rest = Math.floor(rest / 0x80);
+  }
+  bytes.push(rest);
+  return Uint8Array.from(bytes);
 }

@@ -1,7 +1,6 @@
 import { availableParallelism } from "node:os";
 import { type Command, InvalidArgumentError, Option } from "commander";
-import { secureEndpoints } from "../../client/endpoints.ts";
-import { parseEndpoint } from "../../client/routing.ts";
+import { parseEndpoint, secureEndpoints } from "../../client/endpoints.ts";
 import { globalOptions, openClient, parseCount } from "../global-options.ts";
 import { type CliIo, confirm, EXIT, type ExitCode } from "../io.ts";
 import { type LatencyHistogram, type LoadOptions, type LoadResult, runLoad } from "../load.ts";

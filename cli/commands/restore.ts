@@ -2,7 +2,7 @@ import { existsSync } from "node:fs";
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { DynamoClient } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
-import { partitionOf, positionOf } from "../../client/routing.ts";
+import { partitionOf, positionOf } from "../../client/router.ts";
 import type { AdminRing, DataLoss } from "../../common/api/admin.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
 import type { Gap, Manifest } from "../backup/manifest.ts";

@@ -6,7 +6,7 @@ import os from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
-import { partitionOf, positionOf } from "../../client/routing.ts";
+import { partitionOf, positionOf } from "../../client/router.ts";
 import { type RoutingTable, SIBLINGS_TYPE, TIME_HEADER } from "../../common/api/http.ts";
 import { type Command, Driver } from "../support/clients/driver.ts";
 import {

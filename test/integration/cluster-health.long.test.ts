@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import { partitionOf, positionOf } from "../../client/routing.ts";
+import { partitionOf, positionOf } from "../../client/router.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { flagUnavailablePartitions, canRead } from "../../common/api/availability.ts";
 import { terminateNodes, signalNodes } from "../support/real/node-signals.ts";

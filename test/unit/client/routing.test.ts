@@ -2,7 +2,8 @@ import { createHash } from "node:crypto";
 import { expect } from "chai";
 import * as fc from "fast-check";
 import { DynamoError } from "../../../client/errors.ts";
-import { EndpointPool, parseEndpoint, partitionOf, positionOf } from "../../../client/routing.ts";
+import { EndpointPool, parseEndpoint } from "../../../client/endpoints.ts";
+import { partitionOf, positionOf } from "../../../client/router.ts";
 import * as core from "../../../node/core/ring/ring.ts";
 
 describe("EndpointPool", () => {
