@@ -134,7 +134,7 @@ export async function prepareCheckout(revision?: string): Promise<Checkout> {
  * one result therefore does not change the commit that the next one cites.
  */
 async function describeWorkingTree(): Promise<string> {
-  const paths = ["--", ":!docs", ":!test", ":!README.md", ":!bench/*results.json"];
+  const paths = ["--", ":!docs", ":!test", ":!*.md", ":!bench/*results.json"];
   const git = async (...args: string[]): Promise<string> =>
     (await run("git", ["-C", ROOT, ...args, ...paths])).stdout.trim();
   const commit = await git("log", "-1", "--format=%h");
