@@ -23,6 +23,8 @@ const ACTOR_EPOCHS = 2 ** 20;
 /** The table has 1,024 counters in each page of memory, and a page becomes resident when one of them is written. */
 const EPOCHS_PER_WRITE = 512;
 const CONCURRENT_UPDATES = 64;
+/** Twice as many as a node needs if it forwards nothing. */
+const MAX_ROUNDS = (2 * ACTOR_EPOCHS) / EPOCHS_PER_WRITE;
 
 /**
  * Fills the table of actor epochs. A node begins an epoch when it updates a document that it has not written before, even
@@ -37,7 +39,20 @@ export async function fillActorEpochs(
 ): Promise<void> {
   await other.put(SCRATCH, "text", { field: "not a number" }, { w: 3 });
 
-  async function fill({ node, client }: Target): Promise<void> {
+  /** Creates a document, and returns the two parts of the actor that has written it. */
+  async function write(
+    { node, client }: Target,
+    round: number,
+  ): Promise<{ processId: string; epoch: number }> {
+    const key = `${node.name}-${round}`;
+    await client.put(SCRATCH, key, {}, { w: 3, ttlSeconds: 30 });
+    const { dots } = await cluster.admin<AdminReplica>(node, `replica/${SCRATCH}/${key}`);
+    const [processId, epoch] = dots[0]!.actor.split("#");
+    return { processId: processId!, epoch: Number(epoch) };
+  }
+
+  async function fill(target: Target, processId: string): Promise<void> {
+    const { node, client } = target;
     const document = client.document(SCRATCH, "text");
     const sendRejectedUpdates = async (): Promise<void> => {
       for (let i = 0; i < EPOCHS_PER_WRITE / CONCURRENT_UPDATES; i++)
@@ -45,18 +60,20 @@ export async function fillActorEpochs(
           if (!(error instanceof DynamoError && error.code === "wrong_type")) throw error;
         });
     };
-    for (let epoch = 0; epoch < ACTOR_EPOCHS;) {
+    // A node that finds itself slow forwards requests, and those begin an epoch of another process.
+    for (let round = 1, epoch = 0; epoch < ACTOR_EPOCHS; round++) {
+      expect(round, `the rounds in which ${node.name} has begun ${epoch} epochs`).to.be.below(MAX_ROUNDS);
       await Promise.all(Array.from({ length: CONCURRENT_UPDATES }, sendRejectedUpdates));
-      const key = `${node.name}-${epoch}`;
-      await client.put(SCRATCH, key, {}, { w: 3, ttlSeconds: 30 });
-      const { dots } = await cluster.admin<AdminReplica>(node, `replica/${SCRATCH}/${key}`);
-      const reached = Number(dots[0]!.actor.split("#")[1]);
-      expect(reached, `the actor epoch of ${node.name}`).to.be.above(epoch + EPOCHS_PER_WRITE);
-      epoch = reached;
+      const written = await write(target, round);
+      if (written.processId === processId) epoch = written.epoch;
     }
   }
 
-  await Promise.all(targets.map(fill));
+  // The nodes are still idle, so each executes its first write itself.
+  const firstWrites = await Promise.all(targets.map((target) => write(target, 0)));
+  const processIds = firstWrites.map(({ processId }) => processId);
+  expect(new Set(processIds).size, "the processes that have executed a first write").to.equal(targets.length);
+  await Promise.all(targets.map((target, index) => fill(target, processIds[index]!)));
 }
 
 const CATALOG = "catalog.lww";
