@@ -50,7 +50,7 @@ const OUTDATED_COMMITS = new Set([
   "bb31ffb8",
   "c0897095",
   "c576ac4c",
-  "c5f0fab9",
+
   "d9c895aa",
   "ee47c1c9",
 ]);

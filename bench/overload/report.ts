@@ -48,12 +48,14 @@ export interface Second {
 
 /** A generator that sends requests this late is overloaded itself. */
 const MAX_SEND_LAG_MS = 250;
+/** A run that did not recover within the limit of `RECOVERY` in main.ts. */
+const TOO_SLOW = "over 10 s";
 
 const percent = (part: number, whole: number, digits = 0): string =>
   `${((100 * part) / whole).toFixed(digits)} %`;
 
 export const formatRecovery = ({ recoverySeconds: seconds }: Run): string =>
-  seconds === undefined ? "" : seconds === null ? "too slow" : `${seconds} s`;
+  seconds === undefined ? "" : seconds === null ? TOO_SLOW : `${seconds} s`;
 
 const HEADINGS = [
   "Scenario",
@@ -85,7 +87,7 @@ export function overloadSummary(results: OverloadResults): string {
       run.title === title ? (run.recoverySeconds ?? Infinity) : [],
     );
     const cells = [median(seconds), Math.max(...seconds)].map((each) =>
-      each === Infinity ? "too slow" : `${each} s`,
+      each === Infinity ? TOO_SLOW : `${each} s`,
     );
     return [title, ...cells];
   });
@@ -94,15 +96,13 @@ export function overloadSummary(results: OverloadResults): string {
 
 /** The table in bench/README.md. */
 export function overloadOverview(results: OverloadResults): string {
-  const caveats = results.runs
-    .filter(({ sendLagP99Ms }) => sendLagP99Ms > MAX_SEND_LAG_MS)
-    .map(
-      ({ title, sendLagP99Ms }) =>
-        `In "${title}", the load generator was overloaded too, and sent 1 % of the requests at least ${formatInteger(sendLagP99Ms)} ms late.`,
-    );
-  return [markdownTable(HEADINGS, results.runs.map(cellsOf), 1), "", describeRun(results), ...caveats].join(
-    "\n",
-  );
+  const rows = results.runs.map((run) => [...cellsOf(run), formatInteger(run.sendLagP99Ms)]);
+  return [
+    markdownTable([...HEADINGS, "Send lag, p99 ms"], rows, 1),
+    "",
+    describeRun(results),
+    `Where the send lag is above ${MAX_SEND_LAG_MS} ms, the load generator was overloaded too.`,
+  ].join("\n");
 }
 
 /** The table that the benchmark prints. */
