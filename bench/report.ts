@@ -50,7 +50,6 @@ const OUTDATED_COMMITS = new Set([
   "bb31ffb8",
   "c0897095",
   "c576ac4c",
-
   "d9c895aa",
   "ee47c1c9",
 ]);
