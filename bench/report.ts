@@ -42,7 +42,7 @@ export const failedIn = (rounds: Rounds): number =>
   rounds.flat().reduce((sum, { failed }) => sum + failed, 0);
 
 /** The commits of the stored results that a later change to the node has made outdated. */
-const OUTDATED_COMMITS = new Set(["632bfe04", "77b9e2e2", "bb31ffb8", "c0897095", "ee47c1c9"]);
+const OUTDATED_COMMITS = new Set(["632bfe04", "bb31ffb8", "c0897095", "ee47c1c9"]);
 
 export const isOutdated = (commit: string): boolean => OUTDATED_COMMITS.has(commit);
 
