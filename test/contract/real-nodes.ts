@@ -324,6 +324,16 @@ describe("the clients on real nodes, with a binding and TLS", () => {
         expect(entry.exists ? entry.text() : undefined).to.equal(newLogin);
       }));
 
+  it("sends the binding's password with a new client's first calls, if they are simultaneous", () =>
+    inEachLanguage(async (app) => {
+      // Each new client is one more chance for its threads to race.
+      for (let i = 0; i < 10; i++) {
+        const run = app.connect();
+        await ok(run({ call: "burst", key: "k", times: 8 }));
+        await run({ call: "close" });
+      }
+    }));
+
   it("does not show the password when the client or its configuration is logged", () =>
     inEachLanguage(async (app) => {
       const run = app.connect();

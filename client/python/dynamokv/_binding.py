@@ -75,15 +75,16 @@ def _read_binding(directory: Path) -> dict[str, Any]:
 
 def _password_reader(directory: Path) -> Callable[[], str]:
     """Rereads the password periodically to pick up rotations."""
-    password = ""
-    read_at = float("-inf")
+    password = _read_field(directory, "password") or ""
+    read_at = time.monotonic()
 
     def current() -> str:
         nonlocal password, read_at
         if time.monotonic() - read_at >= _PASSWORD_REFRESH_SECONDS:
-            read_at = time.monotonic()
             # The file may be missing briefly while the binding is being updated.
             password = _read_field(directory, "password") or password
+            # The password counts as fresh only once it is stored, or other threads would meanwhile send the old one.
+            read_at = time.monotonic()
         return password
 
     return current
