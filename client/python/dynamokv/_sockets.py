@@ -27,7 +27,7 @@ _Idle = list[tuple[socket.socket, float]]  # each connection with the time of it
 
 class BlockingRuntime:
     def __init__(self, ca: CaFile | None) -> None:
-        self._tls_context = cache(ssl.create_default_context) if ca is None else ca.context
+        self._tls_context = _system_cas() if ca is None else ca.context
         # Pools are per process, because a forked child sharing a connection could read its parent's responses.
         self._idle: dict[tuple[int, str], _Idle] = {}
         self._responded_at: dict[str, float] = {}
@@ -79,6 +79,18 @@ class BlockingRuntime:
         self._is_closed = True
         for idle in list(self._idle.values()):
             _close_all(idle)
+
+
+def _system_cas() -> Callable[[], ssl.SSLContext]:
+    """Loads them on first use. Other threads wait for that, since parsing them in each could use up their timeouts."""
+    load = cache(ssl.create_default_context)
+    locks: dict[int, threading.RLock] = {}  # per process, because a fork could leave a lock held
+
+    def context() -> ssl.SSLContext:
+        with locks.setdefault(os.getpid(), threading.RLock()):
+            return load()
+
+    return context
 
 
 def _take_recent(idle: _Idle) -> socket.socket | None:
