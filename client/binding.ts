@@ -79,7 +79,7 @@ function followFile(path: string, initial: string): () => string {
   let content = initial.trim();
   let lastReadMs = performance.now();
   return () => {
-    if (performance.now() - lastReadMs < REFRESH_MS) return content;
+    if (content !== "" && performance.now() - lastReadMs < REFRESH_MS) return content;
     lastReadMs = performance.now();
     // A file can be missing briefly while the binding is being updated.
     return (content = readOptionalFile(path) || content);

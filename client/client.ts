@@ -146,8 +146,8 @@ export interface DynamoClientOptions {
    */
   readonly ca?: string | (() => string) | undefined;
   /**
-   * Credentials sent with each request. A password function is called before each attempt, to allow rotation.
-   * If a node rejects a changed password, the request is repeated with the previous one.
+   * Credentials sent with each request. A password function is called when the client is created and before each
+   * attempt, to allow rotation. If a node rejects a changed password, the request is repeated with the previous one.
    */
   readonly user?: string | undefined;
   readonly password?: string | (() => string) | undefined;
@@ -179,7 +179,7 @@ export interface Target extends BucketKey {
 
 export class DynamoClient extends ForeignNames {
   readonly #options: DynamoClientOptions;
-  readonly #getHeaders: RetryingCallerDeps["getHeaders"];
+  #getHeaders: RetryingCallerDeps["getHeaders"];
   readonly #connections: HttpConnections;
   readonly #caller: RetryingCaller;
   /** Watches bypass the queue and have their own connections and retry budget, so they cannot starve other calls. */
@@ -231,7 +231,7 @@ export class DynamoClient extends ForeignNames {
     this.#queue = new CallQueue({ maxConcurrency, queueTimeoutMs });
     this.#connections = new HttpConnections(maxConcurrency, options);
     this.#watchConnections = new HttpConnections(Number.MAX_SAFE_INTEGER, options);
-    const deps = { pool, getHeaders: this.#getHeaders };
+    const deps = { pool, getHeaders: () => this.#getHeaders() };
     const watchDeps = { ...deps, budget: new RetryBudget(limits), connections: this.#watchConnections };
     const watchCaller = new RetryingCaller(watchDeps, limits);
     this.#watcher = new Watcher((call) => watchCaller.call(call));
@@ -244,7 +244,7 @@ export class DynamoClient extends ForeignNames {
     const router =
       options.routing === true && limits.retries > 0
         ? Router.create(
-            { load, connections: this.#connections, getHeaders: this.#getHeaders },
+            { load, connections: this.#connections, getHeaders: deps.getHeaders },
             urls,
             options.user !== undefined,
           )
@@ -400,6 +400,8 @@ export class DynamoClient extends ForeignNames {
       maxConcurrency: DEFAULT_MAX_CONCURRENCY,
       routing: false,
     }));
+    // During a rotation, only this client may know the previous password.
+    client.#getHeaders = this.#getHeaders;
     const name = { bucket, key };
     const requests: LeaseRequests = {
       get: (call) => client.get(bucket, key, { ...call, consistent: true }),
@@ -901,12 +903,14 @@ function createHeaderSource({
   password = "",
   headers = {},
 }: DynamoClientOptions): RetryingCallerDeps["getHeaders"] {
-  let current: string | undefined;
+  const read = typeof password === "function" ? password : () => password;
+  // The password is read now, because the first call may come after a change that the nodes do not know yet.
+  let current = user === undefined ? "" : read();
   let previous: string | undefined;
   return () => {
     const extra = typeof headers === "function" ? headers() : headers;
     if (user === undefined) return { headers: extra };
-    const latest = typeof password === "function" ? password() : password;
+    const latest = read();
     if (latest !== current) [previous, current] = [current, latest];
     const withPassword = (secret: string): RequestHeaders => ({
       Authorization: `Basic ${Buffer.from(`${user}:${secret}`).toString("base64")}`,

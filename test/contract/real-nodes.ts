@@ -27,6 +27,8 @@ import { type Command, Driver, DRIVERS, type Reply } from "../support/clients/dr
 
 const LANGUAGES = (process.env["LANGUAGES"]?.split(",") ?? Object.keys(DRIVERS)) as (keyof typeof DRIVERS)[];
 const LONG_TIMEOUT_MS = 60_000;
+/** After this time, the clients for Node.js and Python have noticed a new password. */
+const PASSWORD_REREAD_MS = 1_100;
 const identity = certificate("first");
 
 type Handler = (request: http.IncomingMessage, response: http.ServerResponse) => void;
@@ -332,6 +334,25 @@ describe("the clients on real nodes, with a binding and TLS", () => {
         await ok(run({ call: "burst", key: "k", times: 8 }));
         await run({ call: "close" });
       }
+    }));
+
+  it("keeps the password that it was created with, if its first calls come before the nodes know a new one", () =>
+    inEachLanguage(async (app) => {
+      const run = app.connect();
+      await ok(run({ call: "print" })); // creates the client, and sends nothing
+      app.bind({ password: "not yet known" });
+      await sleep(PASSWORD_REREAD_MS);
+      await ok(run({ call: "get", key: "k" }));
+      await ok(run({ call: "lease", key: `${app.language}-first-lease` }));
+    }));
+
+  it("reads a password at once that was missing when the client was created", () =>
+    inEachLanguage(async (app) => {
+      const run = app.connect();
+      app.bind({ password: "" });
+      await ok(run({ call: "print" }));
+      bindDefaults(app);
+      await ok(run({ call: "get", key: "k" }));
     }));
 
   it("does not show the password when the client or its configuration is logged", () =>

@@ -307,6 +307,22 @@ else:
     expect(stdout, stderr).to.equal("False\n");
   });
 
+  it("loads the system's CAs once, although its first calls are simultaneous", () => {
+    const program = `import ssl, time
+from concurrent.futures import ThreadPoolExecutor
+loads, load = [], ssl.create_default_context
+ssl.create_default_context = lambda: loads.append(time.sleep(0.2)) or load()
+from dynamokv import DynamoClient
+client = DynamoClient("https://${harness.nodes(1)[0]!.client}", timeout=60, retries=0)
+with ThreadPoolExecutor(8) as threads:
+    for _ in range(8):
+        threads.submit(client.get, "carts", "k")  # It fails, because the node has no TLS.
+print(len(loads))`;
+    const env = { ...process.env, PYTHONPATH: PYTHON_CLIENT };
+    const { stdout, stderr } = spawnSync("python3", ["-B", "-c", program], { env, encoding: "utf8" });
+    expect(stdout, stderr).to.equal("1\n");
+  });
+
   describe("with users", () => {
     it("reads the endpoint and credentials from a service binding", async () => {
       const { out } = expectCode(await harness.command(1, ["user", "add", "shop", "--write", "carts"]), 0);
@@ -323,9 +339,9 @@ else:
       const program = `from dynamokv import DynamoClient
 client = DynamoClient.from_binding()
 client.update("carts", "bound", lambda _: "python")
-passwords = iter([${JSON.stringify(password.trim())}, "a changed password that the nodes do not have yet"])
-client = DynamoClient.from_binding(password=lambda: next(passwords))
-client.get("carts", "bound")
+password = ${JSON.stringify(password.trim())}
+client = DynamoClient.from_binding(password=lambda: password)
+password = "a changed password that the nodes do not have yet"
 print(client.get("carts", "bound").value)`;
       const env = { ...process.env, SERVICE_BINDING_ROOT: root, PYTHONPATH: PYTHON_CLIENT };
       expectCode(await harness.command(1, ["user", "anonymous", "none"]), 0);

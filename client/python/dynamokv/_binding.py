@@ -80,7 +80,7 @@ def _password_reader(directory: Path) -> Callable[[], str]:
 
     def current() -> str:
         nonlocal password, read_at
-        if time.monotonic() - read_at >= _PASSWORD_REFRESH_SECONDS:
+        if not password or time.monotonic() - read_at >= _PASSWORD_REFRESH_SECONDS:
             # The file may be missing briefly while the binding is being updated.
             password = _read_field(directory, "password") or password
             # The password counts as fresh only once it is stored, or other threads would meanwhile send the old one.

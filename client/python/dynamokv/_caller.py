@@ -95,6 +95,8 @@ class Caller:
         self._user, self._password = options.get("user"), options.get("password", "")
         # The Authorization headers with the current and the previous password.
         self._credentials: list[dict[str, str]] = []
+        # The password is read now, because the first call may come after a change that the nodes do not know yet.
+        self._auth_headers()
         urls = [endpoints] if isinstance(endpoints, str) else list(endpoints)
         configured = parse_endpoints(urls, has_ca="ca_file" in options)
         self._pool = EndpointPool(configured, self.runtime, self._probe_headers)
@@ -102,7 +104,7 @@ class Caller:
         if options.get("routing") and self.retries > 0 and may_route(configured, self._user is not None):
             self._router = Router(configured, self.runtime, self._probe_headers,
                                   lambda: self.call(Call("GET", "/v1/ring", {}, {}), Stop()))
-        self.clone: Callable[[], Caller] = partial(Caller, urls, create_runtime, given)
+        self._create_another: Callable[[], Caller] = partial(Caller, urls, create_runtime, given)
         self._clock = ClusterClock()
         # By request ID, the stamps of writes that failed before any node had reported the cluster time.
         self._wall_stamps: dict[str, int] = {}
@@ -113,6 +115,12 @@ class Caller:
         self._stops: weakref.WeakSet[Stop] = weakref.WeakSet()
         self._stops_lock = threading.RLock()
         self._is_closed = False
+
+    def clone(self) -> Caller:
+        """Returns an open caller with the same options, which also knows the previous password."""
+        clone = self._create_another()
+        clone._credentials = self._credentials
+        return clone
 
     def create_stop(self) -> Stop:
         """Returns a Stop that is also set when the client is closed."""

@@ -416,7 +416,7 @@ describe("DynamoClient", () => {
       const server = await serve((_, count) =>
         count === 1 ? errorResponse(503, { code: "overloaded" }) : noValue(),
       );
-      const passwords = ["one", "two"];
+      const passwords = ["at creation", "one", "two"];
       await connect({ user: "shop", password: () => passwords.shift()! }, server).get("b", "k");
       const credentials = server.requests.map(({ headers }) =>
         Buffer.from(headers.authorization!.slice(6), "base64"),
