@@ -19,7 +19,7 @@ interface Row {
 }
 
 /**
- * Each failed run gets a line below the table, which a maintainer completes with the cause. That line is kept while
+ * Each failed run gets a paragraph below the table, which a maintainer completes with the cause. It is kept while
  * the table shows the same run, and is removed with it, so an explanation cannot outlive its result.
  */
 export async function writeReliabilityPage(): Promise<void> {
@@ -39,7 +39,7 @@ export async function writeReliabilityPage(): Promise<void> {
   );
   const explanations = rows.flatMap(({ why }) => {
     if (why === false) return [];
-    const existing = page.split("\n").find((line) => line.startsWith(`**${why}.**`));
+    const existing = page.split("\n\n").find((paragraph) => paragraph.startsWith(`**${why}.**`));
     return existing ?? `**${why}.** The cause is not known yet.`;
   });
   const outdated = [...new Set(rows.flatMap(({ commits }) => commits))].filter(isOutdated);
