@@ -295,6 +295,8 @@ export class BoundedWait {
   /** The time of the start or of the last progress. */
   #lastProgressMs = performance.now();
   #lastLogMs = performance.now();
+  /** The last line of each node's log that has counted as progress. */
+  readonly #relayed = new Map<LocalNode, string>();
 
   constructor(nodes: readonly LocalNode[], progress: (line: string) => void) {
     this.#nodes = nodes;
@@ -315,6 +317,7 @@ export class BoundedWait {
         if (!(error instanceof NotReadyError) && !(error instanceof DynamoError && error.retriable))
           throw error;
         await this.#assertAlive();
+        this.#relayStorageProgress();
         const waitedMs = performance.now() - this.#lastProgressMs;
         if (waitedMs >= scaled(MAX_WAIT_MS)) {
           const logs = this.#nodes.map((node) => node.logFile).join("\n  ");
@@ -344,6 +347,20 @@ export class BoundedWait {
     for (const node of this.#nodes) {
       if ((await runningPid(node)) !== undefined) continue;
       throw new Error(`${node.name} exited; last lines of ${node.logFile}:\n${logTail(node, 15)}`);
+    }
+  }
+
+  /** A node opens no port while it migrates or salvages a database, which can take longer than any timeout. */
+  #relayStorageProgress(): void {
+    if (performance.now() - this.#lastLogMs < LOG_INTERVAL_MS) return;
+    for (const node of this.#nodes) {
+      const line = logTail(node, 1);
+      const message =
+        /"event":"(?:migration|salvage)_progress"/.test(line) && /"message":"(.*?)"/.exec(line)?.[1];
+      if (!message || line === this.#relayed.get(node)) continue;
+      this.#relayed.set(node, line);
+      this.#progress(`${node.name} is ${message}`);
+      this.#lastLogMs = this.#lastProgressMs = performance.now();
     }
   }
 

@@ -2,17 +2,23 @@ import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync } fr
 import { HEADER_VERSION } from "./files.ts";
 import { PAGE_BYTES, storageFiles, walPath } from "./sqlite/data-dir.ts";
 import { FRAME_HEADER_BYTES, WAL_HEADER_BYTES } from "./sqlite/page-reader.ts";
-import { APPLICATION_ID, salvageAdvice, salvageRequestPath, SCHEMA_VERSION } from "./sqlite/schema.ts";
+import {
+  APPLICATION_ID,
+  OLDEST_SCHEMA_VERSION,
+  salvageAdvice,
+  salvageRequestPath,
+  SCHEMA_VERSION,
+} from "./sqlite/schema.ts";
 
 /**
- * Throws if a newer release has written any file of the data directory in a format that this one cannot use.
+ * Throws if any file of the data directory has a format that is newer than this release's, or too old to migrate.
  * To the code that loads it, such a file looks corrupt, and would be quarantined or overwritten.
  *
- * Invariant: this only reads, and runs before anything else touches the directory, so that the newer release
+ * Invariant: this only reads, and runs before anything else touches the directory, so that the other release
  * finds every byte as it left it. The process must have no connection to the databases, because closing a
  * descriptor drops its locks.
  */
-export function rejectNewerFormats(dataDir: string): void {
+export function rejectUnknownFormats(dataDir: string): void {
   const { data, hints, ring, access, identity, ackLog } = storageFiles(dataDir);
   const databases = [data, hints].filter((path) => !existsSync(salvageRequestPath(path)));
   const formats = [
@@ -29,6 +35,14 @@ export function rejectNewerFormats(dataDir: string): void {
         // The code that loads the file deals with one that is missing, unreadable or corrupt.
         continue;
       }
+      if (databases.includes(path) && version > 0 && version < OLDEST_SCHEMA_VERSION)
+        throw new Error(
+          `${path} has schema version ${version}, which has another data model than versions ` +
+            `${OLDEST_SCHEMA_VERSION} and later. Nothing was changed. To carry the data across, start the version that ` +
+            "wrote it, and run its `dynamokv export data.jsonl`. Then start this version on " +
+            "an empty directory, and run `dynamokv import data.jsonl`. If no such version wrote the file, its " +
+            `header is corrupt: ${salvageAdvice(path)}`,
+        );
       if (version > supported)
         throw new Error(
           `${path} has format version ${version}, but this release supports only version ${supported}. ` +
@@ -58,7 +72,7 @@ const [USER_VERSION_OFFSET, APPLICATION_ID_OFFSET] = [60, 68];
  * can leave the only one that is current. This does not use SQLite, which creates or rewrites files even for a
  * read-only connection.
  */
-function readSchemaVersion(path: string): number {
+export function readSchemaVersion(path: string): number {
   const versionIn = (page: Buffer): number =>
     page.readUInt32BE(APPLICATION_ID_OFFSET) === APPLICATION_ID ? page.readUInt32BE(USER_VERSION_OFFSET) : 0;
   const pageBytes = APPLICATION_ID_OFFSET + 4;

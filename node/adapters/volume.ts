@@ -19,7 +19,8 @@ import { decodeRingState, encodeRingState, newRingStore } from "../core/reconfig
 import { RingInvalid } from "../core/ring/document.ts";
 import { computeRoutes } from "../core/ring/preference-list.ts";
 import { isForgotten } from "../core/ring/ring.ts";
-import { rejectNewerFormats } from "./file-formats.ts";
+import { type RunningMigration, startMigration } from "../migrations/start-migration.ts";
+import { rejectUnknownFormats } from "./file-formats.ts";
 import { CorruptRingFileError, FileRingStore } from "./files.ts";
 import { type NodeIdentity, openNodeIdentity, writeIdentity } from "./node-identity.ts";
 import { CryptoRandom, md5Digester } from "./runtime.ts";
@@ -39,7 +40,8 @@ import { FAILING_DISK_ADVICE, salvageAdvice } from "./sqlite/schema.ts";
 import { startStorage, type Storage, type StorageOptions } from "./sqlite/threads.ts";
 
 /**
- * Opens the files of a node's data directory, and decides what happens if one is unusable. A database that is
+ * Opens the files of a node's data directory, and decides what happens if one is unusable. A database with an
+ * earlier schema is migrated before the node starts (node/migrations). A database that is
  * corrupt beyond repair is salvaged before the node starts (sqlite/salvage.ts), so a running node restarts for that.
  * A corrupt ring.json is treated as lost. The corrupt file is quarantined in both cases.
  *
@@ -55,6 +57,7 @@ export class Volume {
   readonly #corrupt = new Map<DatabaseName, string>();
   readonly #failedSalvages = new Map<DatabaseName, Error>();
   #corruptRows: readonly Uint8Array[] = [];
+  #migration: RunningMigration | undefined;
 
   constructor(dataDir: string) {
     this.#dataDir = dataDir;
@@ -63,7 +66,7 @@ export class Volume {
   /** Creates the directory and the identity at the first start. Call this before the other methods. */
   openIdentity(): NodeIdentity {
     try {
-      rejectNewerFormats(this.#dataDir);
+      rejectUnknownFormats(this.#dataDir);
       const state = this.#readRing();
       const members = state?.state === "serving" ? state.ring.members : [];
       const idInRing = members.find(({ ringStore }) => ringStore === state?.store)?.id;
@@ -132,6 +135,11 @@ export class Volume {
     return true;
   }
 
+  /** The progress of the migration that `open` waits for, if there is one. */
+  describeMigration(): string | undefined {
+    return this.#migration?.progress();
+  }
+
   /** Which databases are corrupt, and what their salvage waits for. Empty if none is. */
   describeCorruption(): string {
     return [...this.#corrupt].map(([database, outlook]) => `${database}.db is corrupt. ${outlook}`).join(" ");
@@ -189,9 +197,9 @@ export class Volume {
     const readable = new Set<string>();
     for (;;) {
       try {
-        return await startStorage({ ...options, dataDir: this.#dataDir });
+        return await this.#migrateAndStart({ ...options, dataDir: this.#dataDir }, log);
       } catch (error) {
-        if (!(error instanceof DatabaseError)) throw error;
+        if (!(error instanceof DatabaseError) || error.code !== "corrupt") throw error;
         const database = DATABASES.find((name) => files[name] === error.file);
         if (database === undefined) throw error;
         const failure = this.#failedSalvages.get(database);
@@ -207,6 +215,22 @@ export class Volume {
         await this.#salvageIfRequested(database, log);
       }
     }
+  }
+
+  async #migrateAndStart(options: StorageOptions, log: Log): Promise<Storage> {
+    const files = storageFiles(this.#dataDir);
+    // The writer opens the databases in this order.
+    for (const database of DATABASES) {
+      try {
+        return await startStorage(options);
+      } catch (error) {
+        if (!(error instanceof DatabaseError) || error.code !== "schema_older") throw error;
+        if (error.file !== files[database]) continue;
+      }
+      this.#migration = startMigration(this.#dataDir, database, log);
+      await this.#migration.done.finally(() => (this.#migration = undefined));
+    }
+    return startStorage(options);
   }
 
   /**

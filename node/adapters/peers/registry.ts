@@ -4,6 +4,7 @@ import { formatHostAndPort, isWildcard } from "../../config/values.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { PeerDescription } from "../../core/ports/transport.ts";
 import type { HandshakeRejection, Hello } from "../../core/rpc/handshake.ts";
+import { EARLY_PEER_REASON, type Protocol3Gate } from "../../migrations/protocol-3.ts";
 import { newPeerCounters, type PeerCounters, type PeerLink } from "./connection.ts";
 import { parsePeerAddress, type PeerAddress } from "./dialer.ts";
 
@@ -25,6 +26,8 @@ export interface Peer {
   foreground: PeerLink | undefined;
   bulk: PeerLink | undefined;
   bulkTimer: NodeJS.Timeout | undefined;
+  /** Set if the peer announced protocol 3 when it last connected. */
+  gate: Protocol3Gate | undefined;
   /** When the peer was last connected. Meaningful only while it is disconnected. */
   lastSeenMs: number;
   readonly counters: PeerCounters;
@@ -56,6 +59,8 @@ export class PeerRegistry {
   /** Admits or rejects an authenticated peer. May reserve the peer's slot if this node dialed. */
   admit(peerHello: Hello, socket: Socket, dialed: boolean): HandshakeRejection | undefined {
     const peer = this.#peers.get(peerHello.nodeId);
+    if (peer?.gate?.isRefused === true && peer.hello.incarnation === peerHello.incarnation)
+      return { code: "protocol", reason: EARLY_PEER_REASON };
     const live = peer?.foreground;
     if (live !== undefined && live.peer.incarnation !== peerHello.incarnation)
       return this.#rejectDuplicate(live, peerHello, socket);
@@ -101,6 +106,7 @@ export class PeerRegistry {
       foreground: undefined,
       bulk: undefined,
       bulkTimer: undefined,
+      gate: undefined,
       lastSeenMs: performance.now(),
       counters: newPeerCounters(),
     };

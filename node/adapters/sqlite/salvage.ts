@@ -5,6 +5,8 @@ import type { Log } from "../../../common/log.ts";
 import type { DatabaseName, StoreIdentity } from "../../core/ports/database.ts";
 import { decodeIdentity } from "../../core/storage/identity-codec.ts";
 import { Salvage, type SalvageResult } from "../../core/storage/salvage.ts";
+import { upgradeRow } from "../../migrations/migrations.ts";
+import { readSchemaVersion } from "../file-formats.ts";
 import { CryptoRandom, md5Digester } from "../runtime.ts";
 import { rejectIfRecurring, salvageFiles, storageFiles, syncDirectory, walPath } from "./data-dir.ts";
 import { SqliteDatabase } from "./database.ts";
@@ -59,7 +61,7 @@ export async function salvageDatabase(dataDir: string, name: DatabaseName, log: 
     const onCommitted = (): void => target!.restartWal(0);
     const salvage = new Salvage({ name, target, hash: md5Digester, random: new CryptoRandom(), onCommitted });
     const { identity, isComplete } = await runSteps(
-      copyRows(pages, RECORD_ROOTS[name], salvage),
+      copyRows(pages, RECORD_ROOTS[name], salvage, schemaOf(path)),
       (progress) =>
         log({ level: "info", event: "salvage_progress", message: `salvaging ${name}.db: ${progress}` }),
     );
@@ -82,6 +84,16 @@ export async function salvageDatabase(dataDir: string, name: DatabaseName, log: 
   }
 }
 
+/** 0 if the header is unreadable. */
+function schemaOf(path: string): number {
+  try {
+    return readSchemaVersion(path);
+  } catch {
+    // The page reader meets the same error, and decides whether the volume or only this page is at fault.
+    return 0;
+  }
+}
+
 /** Returns to the event loop between the steps, so that the node answers its probes. */
 async function runSteps<T>(steps: Generator<string, T>, report: (progress: string) => void): Promise<T> {
   for (let pauseAtMs = 0, reportAtMs = 0; ;) {
@@ -97,11 +109,12 @@ async function runSteps<T>(steps: Generator<string, T>, report: (progress: strin
   }
 }
 
-/** Yields its progress after each page. Returns the arguments of `Salvage.finish`. */
+/** Yields its progress after each page. Converts the rows of an earlier schema. Returns the arguments of `Salvage.finish`. */
 function* copyRows(
   pages: PageReader,
   tableRoot: number,
   salvage: Salvage,
+  schemaVersion: number,
 ): Generator<string, { identity: StoreIdentity | undefined; isComplete: boolean }> {
   const schema = [...pages.walk(SCHEMA_ROOT)].flatMap(({ cells }) => cells.map(({ columns }) => columns));
   const indexRoot = Number(schema.find(([, name]) => name === "record_position")?.[3] ?? 0);
@@ -119,7 +132,9 @@ function* copyRows(
       identities.add(cell);
       const position = withRows ? positionInRow(cell) : undefined;
       const [, , digest, localActor, , hintFor, , record] = cell.columns;
-      if (position) salvage.addRow(toRow([position, digest, localActor, hintFor, record], position));
+      if (position === undefined) continue;
+      const row = toRow([position, digest, localActor, hintFor, record], position);
+      salvage.addRow(upgradeRow(row, schemaVersion, md5Digester));
     }
   };
   for (const page of pages.walk(tableRoot)) {

@@ -10,8 +10,13 @@ import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database
  * the position. The small columns precede the record so that they never land on overflow pages.
  */
 
-/** Increment this with any change to the SQL below or to records, because a file that differs counts as corrupt. */
-export const SCHEMA_VERSION = 6;
+/**
+ * Increment this with any change to the SQL below, or to the bytes or the meaning of anything in the tables, and add a
+ * migration to node/migrations.
+ */
+export const SCHEMA_VERSION = 7;
+/** Earlier schemas have another data model, so no migration starts from them. */
+export const OLDEST_SCHEMA_VERSION = 5;
 
 /** "DKV1": identifies a DynamoKV database, to this software and to the `file` command. */
 export const APPLICATION_ID = 0x444b5631;
@@ -191,19 +196,26 @@ function checkSchema(connection: Sqlite.Database, file: string): void {
         `data directory. ${ifCorrupt}`,
     );
   const version = readPragma(connection, "user_version");
-  if (version !== SCHEMA_VERSION)
+  if (version > SCHEMA_VERSION || version < OLDEST_SCHEMA_VERSION)
     throw new DatabaseError(
       "schema_newer",
-      `${file} has schema version ${version}, but this release supports only version ${SCHEMA_VERSION}. ` +
-        `If another release wrote it, run that release${version > SCHEMA_VERSION ? " or a later one" : ""}. ` +
-        ifCorrupt,
+      `${file} has schema version ${version}, but this release supports only versions ${OLDEST_SCHEMA_VERSION} to ` +
+        `${SCHEMA_VERSION}. If another release wrote it, run that release` +
+        `${version > SCHEMA_VERSION ? " or a later one" : ""}. ${ifCorrupt}`,
     );
+  if (version < SCHEMA_VERSION || isMigrating(connection))
+    throw new DatabaseError("schema_older", `${file} must be migrated. ${REMEDIES.schema_older}`, file);
   // SQLite accepts a bit flip in the stored SQL as long as the text still parses.
   const stored = new Set(connection.prepare("SELECT sql FROM sqlite_schema").pluck().all().map(compact));
   const isIntact = CREATE_SCHEMA.split(";")
     .map(compact)
     .every((statement) => !statement.startsWith("CREATE") || stored.has(statement));
   if (!isIntact) throw corruptFileError(file, "the schema");
+}
+
+/** Whether a migration has begun and not finished (node/migrations/migrate-database.ts). */
+export function isMigrating(connection: Sqlite.Database): boolean {
+  return connection.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'migration'").get() !== undefined;
 }
 
 /**
@@ -229,7 +241,7 @@ function isEmpty(connection: Sqlite.Database): boolean {
   return objects === 0 && readPragma(connection, "application_id") === 0;
 }
 
-function readPragma(connection: Sqlite.Database, pragma: string): number {
+export function readPragma(connection: Sqlite.Database, pragma: string): number {
   return Number(connection.pragma(pragma, { simple: true }));
 }
 
@@ -283,7 +295,15 @@ const BUSY_TIMEOUT_MS = 5_000;
  * Automatic checkpoints are disabled, because the checkpoint thread runs them.
  */
 export function openConnection(options: ConnectionOptions): Sqlite.Database {
-  const { path, role } = options;
+  return connect(options, options.role === "write" ? prepareSchema : checkSchema);
+}
+
+/** Like `openConnection`, but for a file with any schema. If `prepare` throws, the connection is closed. */
+export function connect(
+  options: ConnectionOptions,
+  prepare?: (connection: Sqlite.Database, path: string) => void,
+): Sqlite.Database {
+  const { path, role, maxFileBytes } = options;
   let connection: Sqlite.Database | undefined;
   try {
     const mayCreate = role === "write";
@@ -293,6 +313,11 @@ export function openConnection(options: ConnectionOptions): Sqlite.Database {
       timeout: BUSY_TIMEOUT_MS,
     });
     configure(connection, options);
+    prepare?.(connection, path);
+    if (maxFileBytes !== undefined) {
+      const pages = Math.floor(maxFileBytes / readPragma(connection, "page_size"));
+      connection.pragma(`max_page_count = ${Math.max(1, pages)}`);
+    }
     return connection;
   } catch (error) {
     connection?.close();
@@ -305,7 +330,7 @@ export function openConnection(options: ConnectionOptions): Sqlite.Database {
 
 function configure(
   connection: Sqlite.Database,
-  { path, role, cacheBytes, maxFileBytes, isShrinkable = false }: ConnectionOptions,
+  { path, role, cacheBytes, isShrinkable = false }: ConnectionOptions,
 ): void {
   // This must precede setting the journal mode, which writes the first page.
   if (role === "write" && isShrinkable && isNew(connection)) connection.pragma("auto_vacuum = INCREMENTAL");
@@ -326,11 +351,6 @@ function configure(
   // but a delete writes as much as the put of that value did.
   connection.pragma("secure_delete = ON");
   connection.pragma(`cache_size = -${Math.ceil(cacheBytes / 1024)}`);
-  if (role === "write") prepareSchema(connection, path);
-  else checkSchema(connection, path);
-  if (maxFileBytes === undefined) return;
-  const pageBytes = Number(connection.pragma("page_size", { simple: true }));
-  connection.pragma(`max_page_count = ${Math.max(1, Math.floor(maxFileBytes / pageBytes))}`);
 }
 
 function isNew(connection: Sqlite.Database): boolean {
@@ -370,6 +390,7 @@ const REMEDIES: Readonly<Record<Exclude<DatabaseErrorCode, "corrupt">, string>> 
   disk_full:
     "Free up space on this volume or expand it. Until then, this node serves reads but rejects writes.",
   io_error: `Check the kernel log for disk errors. If they persist, ${FAILING_DISK_ADVICE}`,
+  schema_older: "Start a node on its directory, which does that.",
   schema_newer: "Run the version of DynamoKV that wrote this file, or a later one.",
   not_writable:
     "Check the owner and permissions of the data directory, and that no other process is using it.",

@@ -53,7 +53,13 @@ export interface Hello {
 
 export type LinkChannel = "foreground" | "bulk";
 
-const PROTOCOL_VERSION = 3;
+/**
+ * Increment this with any change to the bytes or the meaning of a message or of a record. Keep speaking the earlier versions
+ * down to OLDEST_PROTOCOL_VERSION, so that a cluster can be upgraded one node at a time.
+ */
+export const PROTOCOL_VERSION = 4;
+/** It has the messages of version 4, but was also announced with other records (node/migrations/protocol-3.ts). */
+export const OLDEST_PROTOCOL_VERSION = 3;
 export const AUTH_HMAC_SHA256 = "hmac-sha256";
 const MAX_HELLO_BYTES = 4096;
 const MIN_NONCE_BYTES = 16;
@@ -83,7 +89,12 @@ export function currentHello(fields: Omit<Hello, "minProtocol" | "maxProtocol" |
   hello: Hello;
   body: Uint8Array;
 } {
-  const hello = { ...fields, minProtocol: PROTOCOL_VERSION, maxProtocol: PROTOCOL_VERSION, features: 0 };
+  const hello = {
+    ...fields,
+    minProtocol: OLDEST_PROTOCOL_VERSION,
+    maxProtocol: PROTOCOL_VERSION,
+    features: 0,
+  };
   return { hello, body: encodeHello(hello) };
 }
 

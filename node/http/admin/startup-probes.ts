@@ -11,11 +11,15 @@ const GRACE_MS = 1_000;
 
 /**
  * Serves the probe port while the node opens its storage: live, and not ready. That can take minutes if a database
- * has to be repaired, and a node that is killed for it would start over each time.
+ * has to be migrated or repaired, and a node that is killed for it would start over each time.
  *
+ * `describeWait` returns the reason to report, if there is a better one than that the node is starting.
  * Resolves to a function that releases the port. Rejects with the system error, such as EADDRINUSE.
  */
-export async function serveStartupProbes(address: HostPort): Promise<() => void> {
+export async function serveStartupProbes(
+  address: HostPort,
+  describeWait: () => string | undefined,
+): Promise<() => void> {
   const server = createServer(adminHttpLimits);
   // There are no metrics yet.
   const observer = { connectionRejected: () => undefined };
@@ -24,7 +28,7 @@ export async function serveStartupProbes(address: HostPort): Promise<() => void>
   server.on("request", (request, response) => {
     connectionState(request.socket).recordRequest(request, response);
     const isLiveness = request.url === LIVENESS_PATH;
-    const starting: Readiness = { ready: false, reason: NOT_READY_REASONS.starting };
+    const starting: Readiness = { ready: false, reason: describeWait() ?? NOT_READY_REASONS.starting };
     response.writeHead(isLiveness ? 200 : 503, { "Content-Type": "application/json", Connection: "close" });
     response.end(JSON.stringify(isLiveness ? { live: true } : starting));
   });

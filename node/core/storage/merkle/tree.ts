@@ -176,8 +176,10 @@ interface State {
   readonly pending: PendingChanges;
 }
 
+type TreeDatabase = Pick<Database, "tree" | "digests">;
+
 export class TreeWriter {
-  readonly #database: Database;
+  readonly #database: TreeDatabase;
   readonly #changesPerFold: number;
   readonly #invalidLeaves = new Set<number>();
   readonly #invalidBlocks = new Set<number>();
@@ -186,7 +188,7 @@ export class TreeWriter {
   /** Undefined before the first transaction and after a failed one. */
   #state: State | undefined;
 
-  constructor(database: Database, changesPerFold = CHANGES_PER_FOLD) {
+  constructor(database: TreeDatabase, changesPerFold = CHANGES_PER_FOLD) {
     this.#database = database;
     this.#changesPerFold = changesPerFold;
   }
@@ -323,7 +325,7 @@ export class TreeWriter {
 const ROWS_PER_READ = 1_024;
 
 /** Computes a leaf from its rows: their number and the XOR of their digests. */
-function computeLeaf(database: Database, leaf: number): { keys: number; hash: Uint8Array } {
+function computeLeaf(database: TreeDatabase, leaf: number): { keys: number; hash: Uint8Array } {
   const hash = new Uint8Array(HASH_BYTES);
   const before = leafLowerBound(leaf + 1);
   let keys = 0;

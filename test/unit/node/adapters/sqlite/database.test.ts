@@ -5,7 +5,7 @@ import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
-import { SCHEMA_VERSION } from "../../../../../node/adapters/sqlite/schema.ts";
+import { OLDEST_SCHEMA_VERSION, SCHEMA_VERSION } from "../../../../../node/adapters/sqlite/schema.ts";
 import { decode, encode } from "../../../../../node/core/codec/codec.ts";
 import { type Database, DatabaseError, type StoredRow } from "../../../../../node/core/ports/database.ts";
 import {
@@ -317,7 +317,7 @@ describe("SqliteDatabase", () => {
 
   for (const [age, version, remedy] of [
     ["a newer", SCHEMA_VERSION + 1, "run that release or a later one."],
-    ["an older", SCHEMA_VERSION - 1, "run that release."],
+    ["too old a", OLDEST_SCHEMA_VERSION - 1, "run that release."],
   ] as const)
     it(`rejects a file with ${age} schema and explains the remedy`, () => {
       openDatabase().close();

@@ -206,7 +206,7 @@ describe("startStorage under load and across restarts", () => {
   it("rejects a database with a newer schema and releases the directory", async () => {
     await stop(await start());
     const raw = new Sqlite(join(dataDir(), "hints.db"));
-    raw.pragma("user_version = 7");
+    raw.pragma(`user_version = ${SCHEMA_VERSION + 1}`);
     raw.close();
     const failure = await start().then(
       () => undefined,

@@ -11,7 +11,8 @@ describe("the probe port of a starting node", () => {
     await once(successor, "listening");
     const { port } = successor.address() as AddressInfo;
     successor.close();
-    const release = await serveStartupProbes({ host: "127.0.0.1", port });
+    let wait: string | undefined;
+    const release = await serveStartupProbes({ host: "127.0.0.1", port }, () => wait);
     for (let i = 0; i < adminHttpLimits.maxConnections; i++)
       await once(new RawConnection({ host: "127.0.0.1", port }).socket, "connect");
     expect((await fetch(`http://127.0.0.1:${port}/livez`)).status).to.equal(200);
@@ -20,6 +21,8 @@ describe("the probe port of a starting node", () => {
       503,
       { ready: false, reason: "the node is starting" },
     ]);
+    wait = "migrating data.db";
+    expect(await (await fetch(`http://127.0.0.1:${port}/readyz`)).json()).to.include({ reason: wait });
     release();
     await once(successor.listen(port, "127.0.0.1"), "listening");
     successor.close();
