@@ -5,7 +5,7 @@ import { upgradeEarlyRecord } from "./early-records.ts";
 
 /**
  * The earlier schemas of data.db and hints.db, and what each needs to become the current one. Only this directory knows
- * an old format. docs/contributing/formats.md says how to add one.
+ * an old format. CONTRIBUTING.md says how to add one.
  */
 
 export interface Migration {

@@ -96,7 +96,7 @@ describe("peer handshake", () => {
         rejection: {
           code: "protocol",
           reason:
-            "no common protocol version: this node supports 3, you support 7–9; this node must be upgraded",
+            "no common protocol version: this node supports 3–4, you support 7–9; this node must be upgraded",
         },
       },
     ]);

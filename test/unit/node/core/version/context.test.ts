@@ -81,6 +81,17 @@ function expectRejected(
   return { code: result.code, message: result.message };
 }
 
+describe("the context of a delete", () => {
+  it("has its origin after the delete, even if it was signed with the delete's own time", () => {
+    const signed = signContext(
+      { ...withoutExpiry(seen), newestMs: 9, originMs: 9, deletedMs: 9 },
+      scope,
+      hash,
+    );
+    expect(verifyContext(signed, scope, hash)).to.include({ originMs: 10, deletedMs: 9 });
+  });
+});
+
 describe("golden contexts", () => {
   const goldens = goldenFiles<DecodedContext>("context");
 
