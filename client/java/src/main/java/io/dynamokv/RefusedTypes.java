@@ -19,6 +19,13 @@ final class RefusedTypes implements ExclusionStrategy {
       "com.fasterxml.jackson.", "tools.jackson.", "jakarta.json.", "javax.json.", "com.squareup.moshi.",
       "kotlinx.serialization.");
 
+  private final boolean isReading;
+
+  /** An annotation may matter in only one direction, so reading and writing each need their own Gson. */
+  RefusedTypes(boolean isReading) {
+    this.isReading = isReading;
+  }
+
   @Override
   public boolean shouldSkipClass(Class<?> type) {
     boolean isLocal = (type.isAnonymousClass() || type.isLocalClass()) && !Modifier.isStatic(type.getModifiers());
@@ -28,8 +35,11 @@ final class RefusedTypes implements ExclusionStrategy {
     if ((type.getName().startsWith("java.time.") && !type.isEnum()) || type.getName().startsWith("java.util.Optional"))
       throw refusal(type, "it has no standard format for that");
     if (isOfOtherLibrary(type)) throw refusal(type, "it would store the private fields of another JSON library");
-    annotations(type).filter(RefusedTypes::isMeantForOtherLibrary).findFirst().ifPresent(annotation -> {
-      throw refusal(type, "it would ignore @" + annotation.annotationType().getName());
+    var jackson = new JacksonAnnotations(type, isReading);
+    elements(type).forEach(element -> {
+      for (var annotation : element.getAnnotations())
+        if (!expand(annotation).allMatch(each -> jackson.isHarmless(each, element)))
+          throw refusal(type, "it would ignore @" + annotation.annotationType().getName());
     });
     return false;
   }
@@ -39,8 +49,8 @@ final class RefusedTypes implements ExclusionStrategy {
     return false;
   }
 
-  /** Those of the type, its members and its constructors' parameters, and the same for all that it inherits from. */
-  private static Stream<Annotation> annotations(Class<?> type) {
+  /** The type, its members and its constructors' parameters, and the same for all that it inherits from. */
+  private static Stream<AnnotatedElement> elements(Class<?> type) {
     if (type.getName().startsWith("java.")) return Stream.empty();
     var elements = new ArrayList<AnnotatedElement>(List.of(type));
     elements.addAll(List.of(type.getDeclaredFields()));
@@ -50,12 +60,18 @@ final class RefusedTypes implements ExclusionStrategy {
       elements.addAll(List.of(constructor.getParameters()));
     }
     var supertypes = Stream.concat(Stream.ofNullable(type.getSuperclass()), Arrays.stream(type.getInterfaces()));
-    return Stream.concat(
-        elements.stream().flatMap(each -> Arrays.stream(each.getAnnotations())),
-        supertypes.flatMap(RefusedTypes::annotations));
+    return Stream.concat(elements.stream(), supertypes.flatMap(RefusedTypes::elements));
   }
 
-  /** Jackson lets an application bundle annotations in one of its own. */
+  /**
+   * What the annotation tells other libraries. Jackson lets an application bundle annotations in one of its own. A
+   * bundle within a bundle stays as it is, and so is refused.
+   */
+  private static Stream<Annotation> expand(Annotation annotation) {
+    if (isOfOtherLibrary(annotation.annotationType())) return Stream.of(annotation);
+    return Arrays.stream(annotation.annotationType().getAnnotations()).filter(RefusedTypes::isMeantForOtherLibrary);
+  }
+
   private static boolean isMeantForOtherLibrary(Annotation annotation) {
     Class<?> type = annotation.annotationType();
     return isOfOtherLibrary(type)

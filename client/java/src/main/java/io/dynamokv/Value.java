@@ -23,14 +23,8 @@ import java.util.Optional;
 
 /** Bytes with a content type. It is immutable. */
 public final class Value {
-  private static final Gson GSON = new GsonBuilder()
-      .serializeNulls()
-      .disableHtmlEscaping()
-      .setObjectToNumberStrategy(Value::readNumber)
-      // The default format has neither milliseconds nor a time zone.
-      .setDateFormat("yyyy-MM-dd'T'HH:mm:ss.SSSXXX")
-      .setExclusionStrategies(new RefusedTypes())
-      .create();
+  private static final Gson READER = gson(new RefusedTypes(true));
+  private static final Gson WRITER = gson(new RefusedTypes(false));
 
   final byte[] bytes;
   private final String contentType;
@@ -56,9 +50,9 @@ public final class Value {
   /**
    * Converts a record, a map, a list or another object with Gson.
    *
-   * @throws IllegalArgumentException if the object or a part of it has annotations of another JSON library, such as
-   *     Jackson, or is an Optional, or its class is local or from {@code java.time}. Convert such an object with your
-   *     own mapper, and call {@link #ofBytes}.
+   * @throws IllegalArgumentException if the object or a part of it has an annotation of another JSON library, such as
+   *     Jackson, that could change what is stored, or is an Optional, or its class is local or from {@code java.time}.
+   *     Convert such an object with your own mapper, and call {@link #ofBytes}.
    */
   public static Value ofJson(Object object) {
     return new Value(utf8(toJson(Objects.requireNonNull(object, "object")).toString()), "application/json", null, null);
@@ -80,7 +74,8 @@ public final class Value {
   /**
    * Converts the value with Gson. Throws {@link DynamoException} {@code unreadable_value} if it does not fit. Fields
    * that the type lacks are dropped, and an enum constant that it lacks becomes null. A number in an Object is a Long
-   * or a Double, or a BigDecimal if those would round it. It refuses the same types as {@link #ofJson}.
+   * or a Double, or a BigDecimal if those would round it. It refuses types as {@link #ofJson} does, but for the
+   * annotations that could change what is read.
    */
   public <T> T json(Class<T> type) {
     return json(TypeToken.get(type));
@@ -91,7 +86,7 @@ public final class Value {
     try {
       // Unlike Gson.fromJson, this does not take plain text for a JSON string.
       var reader = new JsonReader(new StringReader(text()));
-      T result = GSON.getAdapter(type).read(reader);
+      T result = READER.getAdapter(type).read(reader);
       // This throws if any text follows, as in "12 apples".
       reader.peek();
       return result;
@@ -132,13 +127,24 @@ public final class Value {
   static JsonElement toJson(Object object) {
     JsonElement json;
     try {
-      json = GSON.toJsonTree(object);
+      json = WRITER.toJsonTree(object);
     } catch (JsonIOException cause) {
       throw new IllegalArgumentException(cause.getMessage(), cause);
     }
     if (json.isJsonNull() && object != null && object != json)
       throw new IllegalArgumentException("Gson would store null for " + object.getClass() + "; use a record or a map");
     return json;
+  }
+
+  private static Gson gson(RefusedTypes refused) {
+    return new GsonBuilder()
+        .serializeNulls()
+        .disableHtmlEscaping()
+        .setObjectToNumberStrategy(Value::readNumber)
+        // The default format has neither milliseconds nor a time zone.
+        .setDateFormat("yyyy-MM-dd'T'HH:mm:ss.SSSXXX")
+        .setExclusionStrategies(refused)
+        .create();
   }
 
   /** An update writes back what it has read, so no number may be rounded. */
