@@ -25,7 +25,8 @@ has_no_dependencies() {
 
 # Run mypy outside this directory, so that it checks the installed package instead of the sources.
 passes_type_check() {
-  pip install --quiet '.[asyncio]' && pip install --quiet --target "$work/mypy" mypy==1.18.2 && cd "$work" &&
+  pip install --quiet --constraint ../../test/e2e/requirements.txt '.[asyncio]' &&
+    pip install --quiet --target "$work/mypy" mypy==1.18.2 && cd "$work" &&
     PYTHONPATH=mypy python3 -m mypy --python-executable env/bin/python --strict --python-version 3.10 -p dynamokv
 }
 
