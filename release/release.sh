@@ -57,7 +57,6 @@ npm ci --include=dev --include=optional --include=peer --ignore-scripts --no-aud
 npm run --silent compile
 find dist \( -name '*.map' -o -name '*.d.ts' -o -name '*.tsbuildinfo' \) -delete
 # The CLI is the repository's package, including the node, so that `npx dynamokv-cli dev` can run a cluster.
-npm pkg set name=dynamokv-cli
 npm pkg delete private scripts devDependencies
 cp cli/README.md README.md
 for package in . ./client; do

@@ -35,7 +35,7 @@ test("can be mocked", () => {
 /** This downloads the tools, so `make test-e2e` runs it outside the private network of the other files. */
 describe("the packed clients in a new project, with the default settings of common tools", function () {
   this.timeout(TIMEOUT_MS);
-  const [npmTest, pytest] = readShellBlocks(GUIDE);
+  const [, npmTest, pytest] = readShellBlocks(GUIDE);
   const project = mkdtempSync(path.join(os.tmpdir(), "dynamokv-project-"));
   after(() => rmSync(project, { recursive: true }));
 
