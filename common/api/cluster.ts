@@ -112,6 +112,11 @@ export const ClusterNode = Type.Object(
     id: Type.String(),
     zone: Type.String(),
     clientAddress: Type.String({ description: "host:port. Empty if unknown." }),
+    adminAddress: Type.Optional(
+      Type.String({
+        description: "host:port of the admin API and the console. Omitted if the node did not report it.",
+      }),
+    ),
     version: Type.String(),
     membership: Type.Enum(["active", "joining", "leaving", "none"], {
       description: "Membership state in the ring, or `none` for a non-member.",

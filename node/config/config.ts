@@ -56,6 +56,7 @@ function resolve(values: SettingValues, hostName: string, memory: MemoryLimits) 
   const { maxInflightBytes, readCacheBytes, maxConnections, maxTlsConnections, ...buffers } = memory;
   const advertise = values.advertiseAddress ?? values.peerListen;
   const advertiseClient = values.advertiseClientAddress ?? { ...advertise, port: values.clientListen.port };
+  const adminHost = isWildcard(values.adminListen.host) ? advertiseClient.host : values.adminListen.host;
   const names = [...new Set([...LOOPBACK_NAMES, advertiseClient.host, ...values.tlsNames])];
   const usesTls = (certificateFile ?? keyFile ?? issuerFile) !== undefined;
   // Anonymous access is the default only if no other machine can connect.
@@ -85,6 +86,8 @@ function resolve(values: SettingValues, hostName: string, memory: MemoryLimits) 
     /** In these two, port 0 stands for the port that the listener is assigned. */
     advertise,
     advertiseClient,
+    /** Where the consoles of other nodes link to. */
+    adminAddress: formatHostAndPort({ ...values.adminListen, host: adminHost }),
     certificate: certificateFile && keyFile ? { certificateFile, keyFile } : undefined,
     issuer: issuerFile ? { issuerFile, names } : undefined,
     redisAddress: values.redisAddress && formatHostAndPort(values.redisAddress),

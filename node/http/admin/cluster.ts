@@ -250,6 +250,7 @@ function describeNode(
     id,
     zone,
     clientAddress,
+    ...(selfReport?.adminAddress !== undefined && { adminAddress: selfReport.adminAddress }),
     version,
     membership: state,
     ...(member.forgotten && { forgotten: true }),
@@ -273,6 +274,7 @@ interface SelfReport {
   readonly state: NodeState;
   readonly stateReason: string;
   readonly report: NodeReport;
+  readonly adminAddress?: string;
 }
 
 const MAX_OWNERS = 32;
@@ -393,9 +395,10 @@ export function createQueryHandler(
   status: Pick<NodeStatus, ForwardableRoute>,
   runAntiEntropy: () => void,
   monitor: Pick<RequestMonitor, "count">,
+  adminAddress: string,
 ): AdminQueryHandler {
   return async (query) => {
-    if (query === REPORT) return buildSelfReport(status.status(), status.history());
+    if (query === REPORT) return { ...buildSelfReport(status.status(), status.history()), adminAddress };
     if (query.startsWith(COUNT)) return monitor.count(Number(query.slice(COUNT.length)));
     if (query === COMPARE) {
       runAntiEntropy();
