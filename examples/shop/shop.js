@@ -22,9 +22,10 @@ export function shopRoutes(client) {
   routes.get("/products", (req, res) => res.json(PRODUCTS));
 
   routes.post("/login", async (req, res) => {
-    const user = req.body?.user;
-    if (typeof user !== "string" || !/^\w{1,32}$/.test(user))
-      return res.status(400).json({ error: "A name has 1 to 32 letters, digits or underscores." });
+    // Keyboards encode an accent in different ways, and all of them must lead to the same cart.
+    const user = typeof req.body?.user === "string" ? req.body.user.trim().normalize() : "";
+    if (!/^[^\p{Control}\p{Surrogate}]{1,32}$/u.test(user))
+      return res.status(400).json({ error: "A name has 1 to 32 characters." });
     // A real shop checks the password here, and sets `secure` on the cookie.
     res.cookie("shop_session", await sessions.start(user), { httpOnly: true, sameSite: "strict" });
     res.sendStatus(204);

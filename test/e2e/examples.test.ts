@@ -116,6 +116,29 @@ describe("examples on a three-node cluster", function () {
       await page.close();
     });
 
+    it("removes one product when Remove is clicked twice", async () => {
+      const page = await logIn("edsger");
+      for (const product of ["apples", "bread", "milk"]) await page.request.post(`/api/cart/${product}`);
+      await page.getByText("Milk × 1").waitFor();
+      const { x, y } = (await page.getByRole("button", { name: "Remove Apples" }).boundingBox())!;
+      await page.mouse.click(x + 5, y + 5);
+      await page.getByText("Apples × 1").waitFor({ state: "detached" });
+      await page.mouse.click(x + 5, y + 5);
+      await page.getByRole("button", { name: "Add Tea" }).click();
+      await page.getByText("Tea × 1").waitFor();
+      expect((await readCart(page)).items).to.deep.equal({ bread: 1, milk: 1, tea: 1 });
+      await page.close();
+    });
+
+    it("accepts names in any script, and finds the same cart however an accent is encoded", async () => {
+      await (await logIn("李 O'Neil")).close();
+      const page = await logIn("José");
+      await page.request.post("/api/cart/tea");
+      await page.request.post("/api/login", { data: { user: " Jose\u0301 " }, failOnStatusCode: true });
+      expect(await readCart(page)).to.deep.equal({ user: "José", items: { tea: 1 } });
+      await page.close();
+    });
+
     it("checks out only what the buyer has seen", async () => {
       const page = await logIn("grace");
       await page.request.post("/api/cart/milk");

@@ -7,16 +7,31 @@ const products = await send("GET", "/api/products");
 let cart;
 /** Shown until the next action, and until the cart can be read again, respectively. */
 let actionError, readError;
+/** Counts reads of the cart, so that a late response is discarded. */
+let reads = 0,
+  shownRead = 0;
+/** While this is true, the buttons that take products out of the cart are disabled. */
+let isShrinking = false;
 
 $("login").addEventListener("submit", (event) => {
   event.preventDefault();
   void act("POST", "/api/login", { user: event.target.user.value });
 });
 $("logout").addEventListener("click", () => void act("POST", "/api/logout"));
-$("checkout").addEventListener("click", (event) => {
-  // The second click of a double click would take the same quantities again.
-  if (event.detail < 2) void act("POST", "/api/checkout", { items: cart.items });
-});
+$("checkout").addEventListener(
+  "click",
+  () => void shrinkCart("POST", "/api/checkout", { items: cart.items }),
+);
+// Only Add is meant to be clicked in quick succession. Other buttons give way to a different one after a click.
+document.addEventListener(
+  "click",
+  (event) => {
+    if (event.detail < 2 || event.target.closest("#products, #conflict")) return;
+    event.preventDefault();
+    event.stopPropagation();
+  },
+  { capture: true },
+);
 // The two requests normally reach different nodes, which update the cart concurrently.
 $("conflict").addEventListener("click", () => {
   void act("POST", "/api/cart/tea");
@@ -45,15 +60,36 @@ async function act(method, path, body) {
   await refreshCluster();
 }
 
+/** The next line moves up under the pointer, so its button waits until a repeated click has passed. */
+async function shrinkCart(method, path, body) {
+  isShrinking = true;
+  renderCart();
+  await act(method, path, body).finally(() =>
+    setTimeout(() => {
+      isShrinking = false;
+      renderCart();
+    }, 700),
+  );
+}
+
 async function refreshCart() {
+  const read = ++reads;
   try {
-    cart = await send("GET", "/api/cart");
+    const current = await send("GET", "/api/cart");
+    if (read < shownRead) return;
+    cart = current;
     readError = undefined;
   } catch (error) {
     if (error.status === undefined) throw error;
+    if (read < shownRead) return;
     if (error.status === 401) cart = undefined;
     readError = error.status === 401 ? undefined : error.message;
   }
+  shownRead = read;
+  renderCart();
+}
+
+function renderCart() {
   $("error").textContent = actionError ?? readError ?? "";
   $("login").hidden = cart !== undefined;
   $("cart").hidden = $("conflict").disabled = cart === undefined;
@@ -65,7 +101,7 @@ async function refreshCart() {
   const total = groups.reduce((sum, { cents, quantity }) => sum + cents * quantity, 0);
   $("owner").textContent = `${cart.user}'s cart`;
   $("total").textContent = total > 0 ? `Total ${price(total)}` : "Your cart is empty.";
-  $("checkout").disabled = total === 0;
+  $("checkout").disabled = total === 0 || isShrinking;
   render("lines", groups.map(cartLine));
 }
 
@@ -86,7 +122,7 @@ function cartLine({ id, name, icon, cents, quantity }) {
   return element("li", "", [
     element("span", "", [`${icon} ${name} × ${quantity}`]),
     element("span", "", [price(cents * quantity)]),
-    button("Remove", name, true, () => act("DELETE", `/api/cart/${id}`)),
+    button("Remove", name, !isShrinking, () => shrinkCart("DELETE", `/api/cart/${id}`)),
   ]);
 }
 
