@@ -1,7 +1,8 @@
 import { useEffect, useState } from "preact/hooks";
 import { apiGet } from "./api.tsx";
 import { Failure, GapWarning } from "./failure.tsx";
-import { decodeName, formatTime, type SiblingJson } from "./values.ts";
+import { decodeName, normalizeName } from "./names.ts";
+import { formatTime, type SiblingJson } from "./values.ts";
 
 const PAGE_ITEMS = 25;
 
@@ -19,7 +20,7 @@ interface ItemTableProps {
   /** `{bucket}/{key}`, percent-encoded. */
   readonly collection: string;
   readonly selected: string | undefined;
-  /** Changes when an item has been written, so that the page is read again. */
+  /** Changes when an item has been written or refreshed, so that the page is read again. */
   readonly revision: number;
   readonly onSelect: (sort: string) => void;
 }
@@ -65,7 +66,11 @@ export function ItemTable({ collection, selected, revision, onSelect }: ItemTabl
           {items.map(({ sort, siblings }) => (
             <tr key={sort}>
               <th scope="row">
-                <button type="button" aria-pressed={sort === selected} onClick={() => onSelect(sort)}>
+                <button
+                  type="button"
+                  aria-pressed={normalizeName(sort) === selected}
+                  onClick={() => onSelect(sort)}
+                >
                   {decodeName(sort)}
                 </button>
               </th>

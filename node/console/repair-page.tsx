@@ -3,10 +3,12 @@ import type { AdminStatus } from "../../common/api/admin.ts";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import { isDown } from "../../common/api/availability.ts";
 import { formatDuration, formatWord } from "../../common/format.ts";
-import { callAdmin, isSignedIn } from "./api.tsx";
+import { callAdmin } from "./api.tsx";
+import { ChangeControls } from "./change-controls.tsx";
 import { NodeChip } from "./node-chip.tsx";
 import { nodeColors, MAX_DISTINCT_NODES } from "./nodes.ts";
 import { type PairComparison, pairComparisons } from "./pair-comparisons.ts";
+import { useAction } from "./use-action.tsx";
 
 const POLL_MS = 5_000;
 /**
@@ -56,7 +58,9 @@ export function RepairPage({ cluster }: { readonly cluster: AdminCluster }) {
           Nodes that replicate the same keys compare them every minute and repair any differences. The table
           shows when each pair was last in sync.
         </p>
-        <RunAntiEntropyButton />
+        <ChangeControls purpose="run it now">
+          <RunAntiEntropyButton />
+        </ChangeControls>
         {nodes.length <= MAX_DISTINCT_NODES && pairs.length > 0 && (
           <PairMatrix ids={nodes.map(({ id }) => id)} pairs={pairs} downIds={downIds} chip={chip} />
         )}
@@ -262,15 +266,10 @@ function RunAntiEntropyButton() {
       "error" in response ? response.error : `Started anti-entropy on ${response.nodes.length} nodes.`,
     );
   };
-  if (!isSignedIn())
-    return (
-      <p class="note">
-        To run it now, <a href="#data">sign in</a>.
-      </p>
-    );
+  const [isBusy, action] = useAction();
   return (
     <p>
-      <button type="button" class="action" onClick={() => void start()}>
+      <button type="button" class="action" disabled={isBusy} onClick={action(start)}>
         Run anti-entropy now
       </button>{" "}
       <span role="status">{message}</span>

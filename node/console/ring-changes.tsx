@@ -2,7 +2,9 @@ import { useState } from "preact/hooks";
 import type { AdminCluster } from "../../common/api/cluster.ts";
 import type { RingPlan } from "../../common/api/ring.ts";
 import { formatBytes } from "../../common/format.ts";
-import { callAdmin, isSignedIn } from "./api.tsx";
+import { callAdmin, randomId } from "./api.tsx";
+import { ChangeControls } from "./change-controls.tsx";
+import { useAction } from "./use-action.tsx";
 
 interface RingChangesProps {
   readonly cluster: AdminCluster;
@@ -15,9 +17,12 @@ interface RingChangesProps {
  * it.
  */
 export function RingChanges({ cluster, selected }: RingChangesProps) {
-  const [plan, setPlan] = useState<RingPlan>();
+  const [previewed, setPlan] = useState<RingPlan>();
   const [error, setError] = useState("");
-  const { change, nodes } = cluster;
+  const [isBusy, action] = useAction();
+  const { change, nodes, ring } = cluster;
+  // The cluster's state is cached, so it can be older than the plan.
+  const plan = previewed !== undefined && previewed.epoch >= (ring?.epoch ?? 0) ? previewed : undefined;
   const nameOf = (id: string): string => nodes.find((node) => node.id === id)?.name ?? id;
   const nonMemberIds = nodes.flatMap(({ membership, responded, id }) =>
     membership === "none" && responded ? [id] : [],
@@ -34,9 +39,7 @@ export function RingChanges({ cluster, selected }: RingChangesProps) {
   const start = async (planned: RingPlan): Promise<void> => {
     const { type, epoch } = planned;
     const request = { type, joining: planned.joining, leaving: planned.leaving, epoch };
-    // `crypto.randomUUID` does not exist on a page that another machine serves without TLS.
-    const changeId = `console-${crypto.getRandomValues(new Uint32Array(3)).join("-")}`;
-    const response = await callAdmin("beginRingChange", { ...request, changeId });
+    const response = await callAdmin("beginRingChange", { ...request, changeId: randomId() });
     setError("error" in response ? response.error : "");
     setPlan(undefined);
   };
@@ -57,55 +60,62 @@ export function RingChanges({ cluster, selected }: RingChangesProps) {
           </p>
         </>
       )}
-      {!isSignedIn() ? (
-        <p class="note">
-          To change the membership, <a href="#data">sign in</a>.
-        </p>
-      ) : change !== null ? (
-        <p>
-          {change.phase === "transfer" && (
-            <button type="button" class="action" onClick={() => void cancel(change.changeId)}>
-              Cancel change
-            </button>
-          )}
-        </p>
-      ) : plan === undefined ? (
-        <>
-          <p class="choice">
-            {joining.length > 0 && (
-              <button type="button" onClick={() => void preview("join", joining)}>
-                Add {joining.length === 1 ? nameOf(joining[0]!) : `all ${joining.length}`} to the ring…
-              </button>
-            )}
-            {leaving !== undefined && (
-              <button type="button" onClick={() => void preview("leave", [leaving.id])}>
-                Remove {leaving.name} from the ring…
+      <ChangeControls purpose="change the membership">
+        {change !== null ? (
+          <p>
+            {change.phase === "transfer" && (
+              <button
+                type="button"
+                class="action"
+                disabled={isBusy}
+                onClick={action(() => cancel(change.changeId))}
+              >
+                Cancel change
               </button>
             )}
           </p>
-          {leaving === undefined && <p class="note">To remove a node, select it in the table above.</p>}
-        </>
-      ) : (
-        <>
-          <p role="status">
-            {[...plan.joining, ...plan.leaving].map(nameOf).join(", ")} {plan.type}
-            {plan.joining.length + plan.leaving.length === 1 && "s"}: {plan.transfers.length} partition
-            replicas will move{plan.bytesMoved !== null && `, about ${formatBytes(plan.bytesMoved)}`}. Reads
-            and writes continue during the change.
-          </p>
-          <p class="note">
-            On Kubernetes, change <code>spec.size</code> instead, because the operator manages membership.
-          </p>
-          <p class="choice">
-            <button type="button" onClick={() => void start(plan)}>
-              Start
-            </button>
-            <button type="button" onClick={() => setPlan(undefined)}>
-              Discard plan
-            </button>
-          </p>
-        </>
-      )}
+        ) : plan === undefined ? (
+          <>
+            <p class="choice">
+              {joining.length > 0 && (
+                <button type="button" disabled={isBusy} onClick={action(() => preview("join", joining))}>
+                  Add {joining.length === 1 ? nameOf(joining[0]!) : `all ${joining.length}`} to the ring…
+                </button>
+              )}
+              {leaving !== undefined && (
+                <button
+                  type="button"
+                  disabled={isBusy}
+                  onClick={action(() => preview("leave", [leaving.id]))}
+                >
+                  Remove {leaving.name} from the ring…
+                </button>
+              )}
+            </p>
+            {leaving === undefined && <p class="note">To remove a node, select it in the table above.</p>}
+          </>
+        ) : (
+          <>
+            <p role="status">
+              {[...plan.joining, ...plan.leaving].map(nameOf).join(", ")} {plan.type}
+              {plan.joining.length + plan.leaving.length === 1 && "s"}: {plan.transfers.length} partition
+              replicas will move{plan.bytesMoved !== null && `, about ${formatBytes(plan.bytesMoved)}`}. Reads
+              and writes continue during the change.
+            </p>
+            <p class="note">
+              On Kubernetes, change <code>spec.size</code> instead, because the operator manages membership.
+            </p>
+            <p class="choice">
+              <button type="button" disabled={isBusy} onClick={action(() => start(plan))}>
+                Start
+              </button>
+              <button type="button" disabled={isBusy} onClick={action(() => setPlan(undefined))}>
+                Discard plan
+              </button>
+            </p>
+          </>
+        )}
+      </ChangeControls>
       {error !== "" && (
         <p class="warning" role="alert">
           {error}

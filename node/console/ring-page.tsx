@@ -11,12 +11,16 @@ interface RingPageProps {
   readonly owners: readonly (readonly number[])[];
 }
 
+/** Unlike its owners, the position of a key never changes. */
+type KeyPosition = Omit<KeyLocation, "owners">;
+
 /** The Ring page: which node owns which partitions. */
 export function RingPage({ cluster, owners }: RingPageProps) {
-  const [location, setLocation] = useState<KeyLocation>();
+  const [position, setPosition] = useState<KeyPosition>();
   const [selected, setSelected] = useState<string>();
   const { ring, nodes } = cluster;
   if (ring === null) return <p class="empty">There is no ring to show yet.</p>;
+  const location = position && { ...position, owners: owners[position.partition]!.map((i) => nodes[i]!.id) };
   const onSelect = (id: string): void => setSelected(id === selected ? undefined : id);
   return (
     <main class="ring-page">
@@ -31,7 +35,7 @@ export function RingPage({ cluster, owners }: RingPageProps) {
         </figcaption>
       </figure>
       <div class="side">
-        <KeyFinder cluster={cluster} location={location} setLocation={setLocation} />
+        <KeyFinder cluster={cluster} location={location} setPosition={setPosition} />
         <section class="card">
           <h2>Ownership</h2>
           <OwnerTable {...{ nodes, owners, selected, onSelect }} />
@@ -101,10 +105,10 @@ function OwnerTable({ nodes, owners, selected, onSelect }: OwnerTableProps) {
 interface KeyFinderProps {
   readonly cluster: AdminCluster;
   readonly location: KeyLocation | undefined;
-  readonly setLocation: (location: KeyLocation | undefined) => void;
+  readonly setPosition: (position: KeyPosition | undefined) => void;
 }
 
-function KeyFinder({ cluster, location, setLocation }: KeyFinderProps) {
+function KeyFinder({ cluster, location, setPosition }: KeyFinderProps) {
   const [bucket, setBucket] = useState("carts");
   const [key, setKey] = useState("");
   const [error, setError] = useState("");
@@ -113,13 +117,12 @@ function KeyFinder({ cluster, location, setLocation }: KeyFinderProps) {
     const path = `${encodeURIComponent(bucket)}/${encodeURIComponent(key)}`;
     const list = await callAdmin("preferenceList", { key: path });
     setError("error" in list ? list.error : "");
-    setLocation(
+    setPosition(
       "error" in list
         ? undefined
         : {
             partition: list.partition,
             turn: Number.parseInt(list.position.slice(0, 8), 16) / 2 ** 32,
-            owners: list.owners.map(({ id }) => id),
           },
     );
   };

@@ -1,17 +1,14 @@
 import { useState } from "preact/hooks";
-import { signIn } from "./api.tsx";
+import { signIn } from "./authentication.tsx";
+import { DraftList } from "./draft-list.tsx";
+import { useAction } from "./use-action.tsx";
 
-/** The form for an administrator's name and password. `error` says why the previous session ended. */
-export function SignIn({ title, error: initialError }: { readonly title: string; readonly error: string }) {
+/** The form for an administrator's name and password. */
+export function SignIn({ title }: { readonly title: string }) {
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
-  const [error, setError] = useState(initialError);
-  const submit = async (event: Event): Promise<void> => {
-    event.preventDefault();
-    const problem = await signIn(user, password);
-    if (problem === undefined) window.location.reload();
-    else setError(problem);
-  };
+  const [error, setError] = useState("");
+  const [, action] = useAction();
   return (
     <main class="card sign-in">
       <h2>{title}</h2>
@@ -20,7 +17,7 @@ export function SignIn({ title, error: initialError }: { readonly title: string;
           {error}
         </p>
       )}
-      <form onSubmit={(event) => void submit(event)}>
+      <form onSubmit={action(async () => setError((await signIn(user, password)) ?? ""))}>
         <label>
           User
           <input
@@ -46,6 +43,7 @@ export function SignIn({ title, error: initialError }: { readonly title: string;
         The user must be an administrator. If you have the cluster secret, you can instead open the URL that{" "}
         <code>dynamokv console</code> prints.
       </p>
+      <DraftList showsText />
     </main>
   );
 }

@@ -1,8 +1,7 @@
 import { useEffect, useState } from "preact/hooks";
 import type { AdminTop } from "../../common/api/top.ts";
 import { TOP_VIEWS, topSummary, topTable, type TopView } from "../../common/top-tables.ts";
-import { fetchTop, isSignedIn } from "./api.tsx";
-import { SignIn } from "./sign-in.tsx";
+import { fetchTop } from "./api.tsx";
 
 const SECONDS = 5;
 const TITLES: Readonly<Record<TopView, string>> = { key: "Keys", bucket: "Buckets", user: "Users" };
@@ -19,10 +18,7 @@ export function TopPage() {
     setError("error" in result ? result.error : "");
     setTop("error" in result ? undefined : result);
   };
-  useEffect(() => {
-    if (isSignedIn()) void count();
-  }, []);
-  if (!isSignedIn()) return <SignIn title="Sign in to see the busiest keys and users" error={error} />;
+  useEffect(() => void count(), []);
   return (
     <main class="top-page">
       <section class="wide summary">

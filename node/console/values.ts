@@ -18,6 +18,8 @@ export interface KeyPage {
 export interface StoredKey {
   /** A write with this context replaces exactly these siblings. A missing value has one too, but no document. */
   readonly context?: string;
+  /** Changes whenever the siblings do, but not when they are renewed. */
+  readonly etag: string;
   readonly siblings: readonly SiblingJson[];
 }
 
@@ -30,15 +32,6 @@ export interface SiblingJson {
   readonly modified: string;
   readonly expires?: string;
   readonly renewableUntil?: string;
-}
-
-/** Decodes a name for display. A name that is not valid UTF-8 stays percent-encoded. */
-export function decodeName(escaped: string): string {
-  try {
-    return decodeURIComponent(escaped);
-  } catch {
-    return escaped;
-  }
 }
 
 /**
@@ -94,18 +87,6 @@ export function expiryQuery(siblings: readonly SiblingJson[]): string {
     ? latestMs(({ expires = NO_MAX_AGE, renewableUntil }) => renewableUntil ?? expires)
     : Date.parse(NO_MAX_AGE);
   return `?expires_ms=${latestMs(({ expires = NO_MAX_AGE }) => expires)}&renewable_until_ms=${untilMs}`;
-}
-
-/** The displayed siblings with their current expiry times, which renewals may have extended since. */
-export function withRenewals(
-  displayed: readonly SiblingJson[],
-  current: readonly SiblingJson[],
-): SiblingJson[] {
-  return displayed.map(
-    (sibling) =>
-      current.find(({ modified, value }) => modified === sibling.modified && value === sibling.value) ??
-      sibling,
-  );
 }
 
 /** Highlighting more lines would make the page slow. */

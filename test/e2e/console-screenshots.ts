@@ -106,7 +106,7 @@ async function captureRealCluster(page: Page): Promise<void> {
 async function takeScreenshots(page: Page, state: string): Promise<void> {
   for (const [name, readySelector] of Object.entries(PAGES)) {
     if (name === "data" && !isReal) continue;
-    await page.locator(`nav a[href="#${name}"]`).click();
+    await page.locator(`nav a[href^="#${name}"]`).click();
     if (name === "ring") {
       await page.getByLabel("Key", { exact: true }).fill("bob");
       await page.getByRole("button", { name: "Locate" }).click();

@@ -152,7 +152,7 @@ describe("cluster: the web console", function () {
       expect(violations, colorScheme).to.deep.equal([]);
     }
     await page.getByText("All replicas are in sync").waitFor();
-    expect(page.url()).to.equal(`${address}/console/#data`);
+    expect(page.url()).to.equal(`${address}/console/#data/pages/a%2Fb`);
   });
 
   it("merges the displayed siblings by keyboard without losing a concurrent write, then deletes the key", async () => {

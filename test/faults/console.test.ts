@@ -15,8 +15,6 @@ import { terminateNodes } from "../support/real/node-signals.ts";
 /** A text replacement applied to the console's script on its way to the browser. */
 type Mutant = readonly [search: string, replacement: string];
 
-const NINE_HOURS_AGO = "--import=data:text/javascript,const{now}=Date;Date.now=()=>now()-9*3600000";
-
 describe("cluster: the web console with mutants, cross-origin requests and a dead node", function () {
   this.timeout(120_000);
   const harness = new LocalClusterHarness();
@@ -44,7 +42,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
   });
 
   it("catches a mutant that merges without the context", async () => {
-    const page = await open(["query, context,", `query, "${EMPTY_CONTEXT_TOKEN}",`]);
+    const page = await open(["]: base.context", `]: "${EMPTY_CONTEXT_TOKEN}"`]);
     await expectConflictShown(page, client, "blind");
     expect(await mergeConflict(page, client, "blind").catch(String)).to.include("values after the merge");
   });
@@ -63,14 +61,6 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
     const scraped = computeP99Ms(await (await fetch(`http://${second.admin}/metrics`)).text());
     console.log(`      console: ${displayed}; /metrics: ${scraped.toFixed(2)} ms`);
     expect(Number.parseFloat(displayed.replaceAll(",", ""))).to.be.closeTo(scraped, scraped / 10);
-  });
-
-  it("prompts for a new login when the token has expired", async () => {
-    const { out } = await harness.command(1, ["console"], { env: { NODE_OPTIONS: NINE_HOURS_AGO } });
-    const page = await browser.newPage();
-    await page.goto(out.trim());
-    await page.getByRole("link", { name: "Data" }).click();
-    await page.getByRole("heading", { name: "Sign in to view keys and values" }).waitFor();
   });
 
   it("denies reads and writes from a page on another origin, even with a valid token", async () => {
@@ -93,7 +83,7 @@ describe("cluster: the web console with mutants, cross-origin requests and a dea
 
   it("catches a mutant that never refreshes the health status", async () => {
     const [frozen, original] = [
-      await open(["setState(result)", "setState((old) => old ?? result)"]),
+      await open(["{ state: result }", "{ state: state ?? result }"]),
       await open(),
     ];
     await terminateNodes([third], "SIGKILL");

@@ -1,12 +1,6 @@
 import { expect } from "chai";
 import fc from "fast-check";
-import {
-  diffLines,
-  expiryQuery,
-  withRenewals,
-  suggestMergedValue,
-  formatValue,
-} from "../../../../node/console/values.ts";
+import { diffLines, expiryQuery, suggestMergedValue, formatValue } from "../../../../node/console/values.ts";
 
 describe("console values", () => {
   const format = (text: string | undefined, contentType = ""): ReturnType<typeof formatValue> => {
@@ -86,9 +80,5 @@ describe("console values", () => {
       "?expires_ms=100000&renewable_until_ms=253402300799999",
       "",
     ]);
-    const concurrent = { ...permanent, modified: at(1) };
-    expect(expiryQuery(withRenewals([renewable], [concurrent, { ...renewable, expires: at(200) }]))).to.equal(
-      "?expires_ms=200000&renewable_until_ms=510000",
-    );
   });
 });

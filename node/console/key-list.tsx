@@ -1,0 +1,66 @@
+import { Failure, GapWarning } from "./failure.tsx";
+import type { Listing, ListingState } from "./listing.tsx";
+import { decodeName, type KeyName } from "./names.ts";
+import { formatTime } from "./values.ts";
+
+/** The most keys that the page lists. Use `dynamokv list` for larger buckets. */
+const MAX_KEYS = 10_000;
+
+/** How many keys have been found, or why none were. */
+export function ListingStatus({ listing, error, isLoading, resume }: ListingState) {
+  return (
+    <>
+      {error !== "" && <Failure message={error} onRetry={resume} />}
+      {listing?.hasGap && <GapWarning />}
+      {isLoading && <p role="status">Listing keys…</p>}
+      {!isLoading && listing !== undefined && <Progress listing={listing} loadMore={resume} />}
+      {listing !== undefined && <p class="note">As of {formatTime(listing.startedAt)}.</p>}
+    </>
+  );
+}
+
+/** Listing keys scans the entire store, so it continues only when the user asks for more. */
+function Progress({ listing, loadMore }: { readonly listing: Listing; readonly loadMore: () => void }) {
+  const { keys, prefix, progress, next } = listing;
+  const count = `${keys.length} ${keys.length === 1 ? "key" : "keys"}${prefix === "" ? "" : ` starting with “${prefix}”`}`;
+  if (next === undefined) return <p role="status">{count}.</p>;
+  return (
+    <p role="status">
+      {count} found in {Math.min(99, Math.round(progress * 100))} % of the store, so keys are missing
+      throughout the list.{" "}
+      {keys.length < MAX_KEYS ? (
+        <button type="button" class="action" onClick={loadMore}>
+          Load more
+        </button>
+      ) : (
+        <>
+          To list more, use <code>dynamokv list</code>.
+        </>
+      )}
+    </p>
+  );
+}
+
+interface KeyListProps {
+  readonly listing: Listing;
+  readonly selected: KeyName | undefined;
+  readonly onSelect: (name: KeyName) => void;
+}
+
+export function KeyList({ listing: { bucket, keys }, selected, onSelect }: KeyListProps) {
+  return (
+    <ul class="keys">
+      {keys.map((key) => (
+        <li key={key}>
+          <button
+            type="button"
+            aria-pressed={key === selected?.key}
+            onClick={() => onSelect({ bucket, key })}
+          >
+            {decodeName(key)}
+          </button>
+        </li>
+      ))}
+    </ul>
+  );
+}

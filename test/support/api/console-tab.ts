@@ -1,0 +1,36 @@
+import type { Browser, BrowserContextOptions, Page } from "playwright-core";
+
+/** Steps that most tests of the console begin with. */
+
+const WAIT_MS = 30_000;
+
+/** Opens the URL in a tab that shares no storage with any other. */
+export async function openTab(browser: Browser, url: string, options?: BrowserContextOptions): Promise<Page> {
+  const tab = await (await browser.newContext(options)).newPage();
+  tab.setDefaultTimeout(WAIT_MS);
+  await tab.goto(url);
+  return tab;
+}
+
+export function press(tab: Page, name: string): Promise<void> {
+  return tab.getByRole("button", { name, exact: true }).click();
+}
+
+export async function openKey(tab: Page, bucket: string, key: string): Promise<void> {
+  await tab.getByRole("link", { name: "Data", exact: true }).click();
+  await tab.getByLabel("Bucket").fill(bucket);
+  await tab.getByLabel("Key or prefix").fill(key);
+  await press(tab, "Open key");
+}
+
+/** Expands the form of the open key or item, and enters a value without writing it. */
+export async function enterDraft(tab: Page, text: string): Promise<void> {
+  await tab.getByText(/^(Write a (value|document)|Edit value|Replace document)$/).click();
+  await tab.getByLabel("New value").fill(text);
+}
+
+export async function signIn(tab: Page, user: string, password: string): Promise<void> {
+  await tab.getByLabel("User").fill(user);
+  await tab.getByLabel("Password").fill(password);
+  await press(tab, "Sign in");
+}
