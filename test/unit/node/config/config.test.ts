@@ -134,6 +134,7 @@ describe("node config", () => {
     const config = parse({
       DYNAMOKV_PEER_LISTEN: "0.0.0.0:0",
       DYNAMOKV_CLIENT_LISTEN: "[::]:8081",
+      DYNAMOKV_ADMIN_LISTEN: "[::]:9081",
       DYNAMOKV_ADVERTISE_ADDRESS: "[fd00::1]:7443",
       DYNAMOKV_SEEDS: "a.example:7080, [fd00::2]:7080,,a.example:7080",
     });
@@ -141,6 +142,7 @@ describe("node config", () => {
     expect(config.clientListen).to.deep.equal({ host: "::", port: 8081 });
     expect(config.advertise).to.deep.equal({ host: "fd00::1", port: 7443 });
     expect(config.advertiseClient).to.deep.equal({ host: "fd00::1", port: 8081 });
+    expect(config.adminAddress).to.equal("[fd00::1]:9081");
     expect(config.seeds).to.deep.equal(["a.example:7080", "[fd00::2]:7080"]);
   });
 
