@@ -312,7 +312,7 @@ class FileWriter {
       clusterId,
       id,
       files,
-      unreadable,
+      unreadable = 0,
       cursors,
       encrypter,
     }: Pick<Checkpoint, "clusterId" | "id" | "files" | "cursors" | "unreadable"> & {

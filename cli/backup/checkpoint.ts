@@ -8,6 +8,7 @@ import {
   listBackupNames,
   parseBackupTime,
 } from "./manifest.ts";
+import { type Envelope, withEncryptedTo } from "./migrations/envelope-encryption.ts";
 import { MAX_UNFINISHED_MS, removeFiles } from "./retention.ts";
 import { type BackupSigner, isValidSignature } from "./signature.ts";
 import type { BackupStorage } from "./storage.ts";
@@ -28,9 +29,11 @@ export interface Checkpoint extends BackupName {
   readonly cursors: Cursors;
   readonly files: readonly BackupFile[];
   readonly encryptedTo: readonly string[] | undefined;
+  /** See `Manifest`. Such a backup is never resumed, because no new one can have its public keys. */
+  readonly encryption?: Envelope | undefined;
   readonly evidence: Evidence;
   /** The sum of `Page.unreadable`. It can be ahead of `cursors`, so a resumed backup may count a key twice. */
-  readonly unreadable: number;
+  readonly unreadable?: number;
 }
 
 /** Starts the signed bytes, so that a checkpoint can pass neither for a manifest nor for another format. */
@@ -101,7 +104,7 @@ export async function readCheckpoints(
     if (!isAuthentic || bytes.toString("utf8", 0, HEADER.length) !== HEADER) continue;
     const checkpoint = parseJson(bytes.subarray(HEADER.length)) as Checkpoint | undefined;
     if (checkpoint?.id === id && checkpoint.clusterId === clusterId)
-      checkpoints.push({ ...checkpoint, isSuperseded: id < latest });
+      checkpoints.push({ ...withEncryptedTo(checkpoint), isSuperseded: id < latest });
   }
   return checkpoints;
 }

@@ -1,7 +1,13 @@
 import { existsSync } from "node:fs";
 import { open, readFile } from "node:fs/promises";
-import { Decrypter, Encrypter, generateX25519Identity, identityToRecipient } from "age-encryption";
+import {
+  Decrypter as AgeDecrypter,
+  Encrypter,
+  generateX25519Identity,
+  identityToRecipient,
+} from "age-encryption";
 import { DynamoError } from "../../client/errors.ts";
+import { type Envelope, openEnvelope } from "./migrations/envelope-encryption.ts";
 
 /**
  * The keys of encrypted backups. Each file of a backup is an age file (https://age-encryption.org/v1), and the keys
@@ -21,14 +27,17 @@ export function createEncrypter(publicKeys: readonly string[]): Encrypter {
       if (!isPublicKey(key)) throw new TypeError("not an X25519 key");
       encrypter.addRecipient(key);
     } catch (cause) {
-      const message = `invalid backup public key ${JSON.stringify(key)}; create one with \`dynamokv backup key FILE\``;
+      const message = `invalid backup public key ${JSON.stringify(key)}; create one that starts with age1 with \`dynamokv backup key FILE\``;
       throw new DynamoError(message, { code: "invalid_argument", cause });
     }
   }
   return encrypter;
 }
 
-/** Creates a private key file unless it already exists, and returns the public key. */
+/**
+ * Creates a private key file unless it already exists, and returns the public key. Rejects with DynamoError
+ * invalid_argument if an existing file has no key that new backups can be encrypted to.
+ */
 export async function ensurePrivateKey(path: string): Promise<string> {
   if (!existsSync(path)) {
     // Sync the key to disk: if a power failure lost it, the backups made with it could not be read.
@@ -40,21 +49,44 @@ export async function ensurePrivateKey(path: string): Promise<string> {
       await file.close();
     }
   }
-  return (await readPrivateKey(path)).publicKey;
+  const { publicKey } = await readPrivateKey(path);
+  if (isPublicKey(publicKey)) return publicKey;
+  const message = `${path} is a PEM key, which can only decrypt the backups that were made with it. Keep it for those, and name a new file to create a key for new backups`;
+  throw new DynamoError(message, { code: "invalid_argument" });
 }
 
-/** Rejects with DynamoError invalid_argument unless the file contains one X25519 private key, apart from comments. */
-export async function readPrivateKey(path: string): Promise<{ decrypter: Decrypter; publicKey: string }> {
+/**
+ * Resolves with undefined if the bytes were modified, or are encrypted to another key.
+ *
+ * @param name the name of the file, or "access" for the users
+ */
+export type Decrypter = (stored: Uint8Array, name: string) => Promise<Uint8Array | undefined>;
+
+/**
+ * Rejects with DynamoError invalid_argument unless the file contains one X25519 private key, apart from comments.
+ *
+ * @param envelope that of the backup to decrypt, if it has one
+ */
+export async function readPrivateKey(
+  path: string,
+  envelope?: Envelope,
+): Promise<{ decrypter: Decrypter; publicKey: string }> {
   const invalid = (reason: string): DynamoError =>
     new DynamoError(`${path} is not a private key from \`dynamokv backup key\`: ${reason}`, {
       code: "invalid_argument",
     });
   const text = await readFile(path, "utf8").catch((error: Error) => Promise.reject(invalid(error.message)));
+  const pem = openEnvelope(text, envelope);
+  if (pem !== undefined)
+    return {
+      publicKey: pem.publicKey,
+      decrypter: (stored, name) => Promise.resolve(pem.decrypt(stored, name)),
+    };
   const identity = text.replaceAll(/^#.*/gm, "").trim();
   // The library's error would quote the key.
   const publicKey = await identityToRecipient(identity).catch(() => undefined);
   if (!isPublicKey(publicKey)) throw invalid("expected one valid line that starts with AGE-SECRET-KEY-1");
-  const decrypter = new Decrypter();
-  decrypter.addIdentity(identity);
-  return { decrypter, publicKey };
+  const age = new AgeDecrypter();
+  age.addIdentity(identity);
+  return { publicKey, decrypter: (stored) => age.decrypt(stored).catch(() => undefined) };
 }

@@ -1,6 +1,7 @@
 import { isObject, parseJson } from "../../client/http.ts";
 import type { BucketSettings } from "../../common/api/admin.ts";
 import { isPublicKey } from "./crypto.ts";
+import { type Envelope, isEnvelope, withEncryptedTo } from "./migrations/envelope-encryption.ts";
 import { type BackupSigner, isSigningKey, isValidSignature } from "./signature.ts";
 import type { BackupStorage } from "./storage.ts";
 
@@ -36,6 +37,8 @@ export interface Manifest {
   readonly access?: string | undefined;
   /** The public keys that the files are encrypted to. Absent if they are not encrypted. */
   readonly encryptedTo?: readonly string[] | undefined;
+  /** Only in backups that were encrypted without age. */
+  readonly encryption?: Envelope | undefined;
   readonly files: readonly BackupFile[];
 }
 
@@ -165,7 +168,8 @@ export async function readManifest(
     const bytes = (await storage.read(name)) ?? new Uint8Array();
     const manifest = parseJson(bytes);
     if (!isManifest(manifest, name)) return unreadable;
-    return { clusterId, id, manifest, problem: await findProblem(storage, { manifest, bytes }, trust) };
+    const problem = await findProblem(storage, { manifest, bytes }, trust);
+    return { clusterId, id, manifest: withEncryptedTo(manifest), problem };
   } catch (error) {
     return { ...unreadable, readError: (error as Error).message };
   }
@@ -198,6 +202,7 @@ function isManifest(manifest: unknown, name: string): manifest is Manifest {
   if (signedBy !== undefined && (typeof signedBy !== "string" || !isSigningKey(signedBy))) return false;
   if (encryptedTo !== undefined && !(Array.isArray(encryptedTo) && encryptedTo.every(isPublicKey)))
     return false;
+  if (manifest["encryption"] !== undefined && !isEnvelope(manifest["encryption"])) return false;
   if (typeof id !== "string" || typeof clusterId !== "string" || manifestName({ clusterId, id }) !== name)
     return false;
   if (![keys, manifest["bytes"]].every(Number.isSafeInteger)) return false;

@@ -1,11 +1,11 @@
 import { createHash } from "node:crypto";
 import { Readable } from "node:stream";
 import { createGunzip } from "node:zlib";
-import type { Decrypter } from "age-encryption";
 import { parseEntry } from "../../client/entry.ts";
 import { isObject, parseJson } from "../../client/http.ts";
 import type { AccessRules } from "../../common/api/auth.ts";
 import { type Line, splitLines } from "../export/lines.ts";
+import type { Decrypter } from "./crypto.ts";
 import type { BackupFile, Manifest } from "./manifest.ts";
 import type { BackupStorage } from "./storage.ts";
 
@@ -19,7 +19,7 @@ export async function* readFileLines(
 ): AsyncGenerator<Line, void, undefined> {
   const { name } = file;
   const stored = await readVerified(storage, file);
-  const bytes = await decrypt(stored, decrypter);
+  const bytes = decrypter === undefined ? stored : await decrypter(stored, name);
   if (bytes === undefined)
     throw new CorruptFileError(`${name} cannot be decrypted: it was modified or has another key`);
   try {
@@ -28,14 +28,6 @@ export async function* readFileLines(
     if (isGzipError(error)) throw new CorruptFileError(`${name} is not valid gzip`);
     throw error;
   }
-}
-
-/** Resolves with undefined if the bytes were modified, or are encrypted to another key. */
-async function decrypt(
-  stored: Uint8Array,
-  decrypter: Decrypter | undefined,
-): Promise<Uint8Array | undefined> {
-  return decrypter === undefined ? stored : decrypter.decrypt(stored).catch(() => undefined);
 }
 
 function isGzipError(error: unknown): boolean {
@@ -57,7 +49,8 @@ export async function readAccess(
 ): Promise<AccessRules | undefined> {
   if (access === undefined) return undefined;
   const stored = Buffer.from(access, "base64");
-  const rules = parseJson((await decrypt(stored, decrypter)) ?? new Uint8Array());
+  const bytes = decrypter === undefined ? stored : await decrypter(stored, "access");
+  const rules = parseJson(bytes ?? new Uint8Array());
   // A node validates the rest when the users are restored.
   if (isObject(rules) && isObject(rules["users"])) return rules as unknown as AccessRules;
   throw new CorruptFileError(`the manifest of ${id} is corrupt: cannot decode the users`);

@@ -1,5 +1,4 @@
 import { createHash } from "node:crypto";
-import type { Decrypter } from "age-encryption";
 import type { DynamoClient } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { isObject, parseJson, pathSegment } from "../../client/http.ts";
@@ -9,6 +8,7 @@ import { type ModeFlags, modeOf } from "../import-run.ts";
 import type { CliIo } from "../io.ts";
 import { startsWith } from "../names.ts";
 import { type Attempt, retryWrite, withRetries } from "../retry.ts";
+import type { Decrypter } from "./crypto.ts";
 import type { BackupFile, Manifest } from "./manifest.ts";
 import { CorruptFileError, readFileLines } from "./read.ts";
 import { CheckpointTimer, MAX_PARALLEL, mayResume, RESTORE_BUCKET, type ResumeFlags } from "./resume.ts";

@@ -1,7 +1,6 @@
-import type { Decrypter } from "age-encryption";
 import type { Command } from "commander";
 import { DynamoError } from "../../client/errors.ts";
-import { ensurePrivateKey, readPrivateKey } from "../backup/crypto.ts";
+import { type Decrypter, ensurePrivateKey, readPrivateKey } from "../backup/crypto.ts";
 import type { Manifest } from "../backup/manifest.ts";
 import { globalOptions } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode, parseFileName } from "../io.ts";
@@ -32,7 +31,7 @@ the backups cannot be read.`,
  * match, or if the backup is not encrypted although the user expects it.
  */
 export async function decrypterFor(
-  { id, encryptedTo }: Manifest,
+  { id, encryptedTo, encryption }: Manifest,
   keyFile: string | undefined,
 ): Promise<Decrypter | undefined> {
   if (keyFile === undefined) return undefined;
@@ -40,7 +39,7 @@ export async function decrypterFor(
     throw new DynamoError(`backup ${id} is not encrypted; if you expect that, omit --key`, {
       code: "invalid_argument",
     });
-  const { decrypter, publicKey } = await readPrivateKey(keyFile);
+  const { decrypter, publicKey } = await readPrivateKey(keyFile, encryption);
   if (encryptedTo.includes(publicKey)) return decrypter;
   const message = `wrong key: the backup was encrypted for ${encryptedTo.join(" or ")}, but this private key belongs to ${publicKey}`;
   throw new DynamoError(message, { code: "invalid_argument" });

@@ -1,7 +1,7 @@
-import type { Decrypter } from "age-encryption";
 import type { Command } from "commander";
 import { formatBytes } from "../../common/format.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
+import type { Decrypter } from "../backup/crypto.ts";
 import type { Manifest } from "../backup/manifest.ts";
 import { openStorage } from "../backup/open.ts";
 import { verifyBackup } from "../backup/read.ts";
