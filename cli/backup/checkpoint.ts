@@ -5,6 +5,7 @@ import {
   type BackupFile,
   type BackupName,
   dataDirectory,
+  isFinished,
   listBackupNames,
   parseBackupTime,
 } from "./manifest.ts";
@@ -66,10 +67,6 @@ export async function discardUnfinished(storage: BackupStorage, backup: BackupNa
   await storage.remove(nameOf(backup));
   if (await isFinished(storage, backup)) return;
   await removeFiles(storage, backup.clusterId, (id) => id === backup.id);
-}
-
-export async function isFinished(storage: BackupStorage, { clusterId, id }: BackupName): Promise<boolean> {
-  return (await listBackupNames(storage, clusterId)).some((each) => each.id === id);
 }
 
 /**

@@ -138,6 +138,11 @@ export async function listBackupNames(storage: BackupStorage, clusterId?: string
     .sort((a, b) => (a.id < b.id ? 1 : -1));
 }
 
+/** Whether a backup has a manifest. This reads it, because its absence from a listing does not justify a deletion. */
+export async function isFinished(storage: BackupStorage, backup: BackupName): Promise<boolean> {
+  return (await storage.read(manifestName(backup))) !== undefined;
+}
+
 /** Reads the backups that `listBackupNames` finds. Rejects only if the location cannot be listed. */
 export async function listBackups(
   storage: BackupStorage,

@@ -2,6 +2,7 @@ import {
   dataDirectory,
   FILE_NAME_PATTERN,
   hasLostKeys,
+  isFinished,
   listBackups,
   type Manifest,
   manifestName,
@@ -25,6 +26,7 @@ type Retained = Pick<Manifest, "id" | "complete" | "keys" | "gap">;
  * of an earlier cluster with the same ID, so it is not deleted.
  *
  * Returns the IDs of those backups, and of the ones that remain only because later backups have lost keys.
+ * Rejects, before it deletes anything, if the listing lacks the backup just created.
  */
 export async function pruneBackups(
   storage: BackupStorage,
@@ -36,26 +38,35 @@ export async function pruneBackups(
   for (const { id, manifest, problem } of await listBackups(storage, trust, clusterId))
     if (manifest === undefined || problem !== undefined) untrusted.push(id);
     else trusted.push({ id, complete: manifest.complete, keys: manifest.keys, gap: manifest.gap });
+  const listed = new Set([...trusted.map(({ id }) => id), ...untrusted]);
+  if (!listed.has(retention.createdId))
+    throw new Error(`the listing may be incomplete: it lacks the new backup ${retention.createdId}`);
+  // A backup that the listing omits can only make this select fewer.
   const selected = selectExpired(trusted, retention);
   const expired = new Set(selected.expired.map(({ id }) => id));
   for (const id of expired) await storage.remove(manifestName({ clusterId, id }));
-  const listed = new Set([...trusted.map(({ id }) => id), ...untrusted]);
-  const isAbandoned = (id: string): boolean =>
-    !listed.has(id) && trust.nowMs - parseBackupTime(id) > MAX_UNFINISHED_MS;
+  const isAbandoned = async (id: string): Promise<boolean> =>
+    !listed.has(id) &&
+    trust.nowMs - parseBackupTime(id) > MAX_UNFINISHED_MS &&
+    !(await isFinished(storage, { clusterId, id }));
   await removeFiles(storage, clusterId, (id) => expired.has(id) || isAbandoned(id));
   return { untrusted, larger: selected.larger.map(({ id }) => id) };
 }
 
+/** Deletes the files of the selected backups. Calls `isSelected` once for each backup ID. */
 export async function removeFiles(
   storage: BackupStorage,
   clusterId: string,
-  isSelected: (id: string) => boolean,
+  isSelected: (id: string) => boolean | Promise<boolean>,
 ): Promise<void> {
   const directory = dataDirectory(clusterId);
+  const selected = new Map<string, boolean>();
   for (const name of await storage.list(directory)) {
     const [id = "", ...rest] = name.slice(directory.length).split("/");
     // An object's name can contain `..`, which some servers and proxies resolve to another backup's file.
-    if (FILE_NAME_PATTERN.test(rest.join("/")) && isSelected(id)) await storage.remove(name);
+    if (!FILE_NAME_PATTERN.test(rest.join("/"))) continue;
+    if (!selected.has(id)) selected.set(id, await isSelected(id));
+    if (selected.get(id) === true) await storage.remove(name);
   }
 }
 

@@ -66,8 +66,9 @@ export class S3Storage implements BackupStorage {
   list(directory: string): Promise<string[]> {
     return this.#send("list", directory, async () => {
       const names: string[] = [];
+      const tokens = new Set<string>();
       let continuationToken: string | undefined;
-      do {
+      for (;;) {
         const page = await this.#client.send(
           new ListObjectsV2Command({
             Bucket: this.#bucket,
@@ -76,9 +77,15 @@ export class S3Storage implements BackupStorage {
           }),
         );
         for (const { Key = "" } of page.Contents ?? []) names.push(Key.slice(this.#prefix.length));
-        continuationToken = page.NextContinuationToken;
-      } while (continuationToken !== undefined);
-      return names.sort();
+        if (page.IsTruncated === false) return names.sort();
+        // The SDK takes any 200 for a page, even one with an empty body.
+        if (page.IsTruncated !== true)
+          throw new Error("the listing may be incomplete: a page lacks IsTruncated");
+        continuationToken = page.NextContinuationToken ?? "";
+        if (continuationToken === "" || tokens.has(continuationToken))
+          throw new Error("the listing may be incomplete: a truncated page has no new continuation token");
+        tokens.add(continuationToken);
+      }
     });
   }
 

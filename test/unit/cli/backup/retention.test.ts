@@ -2,6 +2,8 @@ import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { expect } from "chai";
+import { discardUnfinished } from "../../../../cli/backup/checkpoint.ts";
+import { writeManifest } from "../../../../cli/backup/manifest.ts";
 import { pruneBackups, selectExpired } from "../../../../cli/backup/retention.ts";
 import { DirectoryStorage } from "../../../../cli/backup/storage.ts";
 
@@ -63,39 +65,71 @@ describe("backup retention", () => {
     expect(retained(1, "ccc", "1")).to.equal("cc.");
   });
 
-  it("deletes the files of an unfinished backup after a week, and never foreign files", async () => {
-    const directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-prune-"));
-    const storage = new DirectoryStorage(directory);
-    const [old, young, foreign] = ["20260101T000000000Z-aaaaaa", "20260109T000000000Z-bbbbbb", "notes"].map(
-      (id) => `data/c/${id}/1.jsonl.gz`,
-    );
-    for (const name of [old!, young!, foreign!]) await storage.write(name, Buffer.from("x"));
-    await pruneBackups(
-      storage,
-      { clusterId: "c", keep: 1, createdId: "" },
-      { signers: [], nowMs: Date.UTC(2026, 0, 10) },
-    );
-    const exists = [old!, young!, foreign!].map((name) => existsSync(path.join(directory, name)));
-    rmSync(directory, { recursive: true });
-    expect(exists).to.deep.equal([false, true, true]);
-  });
+  describe("in a location", () => {
+    const idOn = (day: number): string => `202601${String(day).padStart(2, "0")}T000000000Z-aaaaaa`;
+    const fileOf = (id: string): string => `data/c/${id}/1.jsonl.gz`;
+    const createdId = idOn(12);
+    let directory: string;
+    let storage: DirectoryStorage;
 
-  it("never deletes an object whose name leads to another backup", async () => {
-    const directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-prune-"));
-    const genuine = "data/c/20260109T000000000Z-bbbbbb/1.jsonl.gz";
-    // Unlike a directory, an object store can list such a name.
-    const planted = genuine.replace("data/c/", "data/c/20200101T000000000Z-aaaaaa/../");
-    const storage = Object.assign(new DirectoryStorage(directory), {
-      list: (prefix: string) => Promise.resolve(prefix === "data/c/" ? [planted] : []),
+    async function addBackup(id: string): Promise<void> {
+      await storage.write(fileOf(id), Buffer.from("x"));
+      const files = [{ name: fileOf(id), keys: 1, bytes: 1, uncompressedBytes: 1, sha256: "" }];
+      const fields = { startedAt: "", completedAt: "", complete: true, warnings: [], buckets: [] };
+      await writeManifest(storage, { id, clusterId: "c", keys: 1, bytes: 1, files, ...fields }, undefined);
+    }
+
+    /** The same location, with listings that `change` falsifies. */
+    const listing = (change: (names: string[]) => string[]): DirectoryStorage =>
+      Object.assign(new DirectoryStorage(directory), {
+        list: async (prefix: string) => change(await storage.list(prefix)),
+      });
+    const prune = (location: DirectoryStorage): Promise<unknown> =>
+      pruneBackups(
+        location,
+        { clusterId: "c", keep: 14, createdId },
+        { signers: [undefined], nowMs: Date.UTC(2026, 0, 12) },
+      );
+    const exists = (id: string): boolean => existsSync(path.join(directory, fileOf(id)));
+
+    beforeEach(() => {
+      directory = mkdtempSync(path.join(os.tmpdir(), "dynamokv-prune-"));
+      storage = new DirectoryStorage(directory);
+      return addBackup(createdId);
     });
-    await storage.write(genuine, Buffer.from("x"));
-    await pruneBackups(
-      storage,
-      { clusterId: "c", keep: 1, createdId: "" },
-      { signers: [], nowMs: Date.UTC(2026, 0, 10) },
-    );
-    const exists = existsSync(path.join(directory, genuine));
-    rmSync(directory, { recursive: true });
-    expect(exists).to.equal(true);
+    afterEach(() => rmSync(directory, { recursive: true }));
+
+    it("deletes the files of an unfinished backup after a week, and never foreign files", async () => {
+      const ids = [idOn(1), idOn(9), "notes"];
+      for (const id of ids) await storage.write(fileOf(id), Buffer.from("x"));
+      await prune(storage);
+      expect(ids.map(exists)).to.deep.equal([false, true, true]);
+    });
+
+    it("never deletes an object whose name leads to another backup", async () => {
+      // Unlike a directory, an object store can list such a name.
+      const planted = fileOf(`${idOn(1)}/../${createdId}`);
+      await prune(listing((names) => (names.includes(fileOf(createdId)) ? [planted] : names)));
+      expect(exists(createdId)).to.equal(true);
+    });
+
+    it("fails and deletes nothing if the listing lacks the backup just created", async () => {
+      const ids = Array.from({ length: 11 }, (_, i) => idOn(i + 1));
+      for (const id of ids) await addBackup(id);
+      const withoutManifests = listing((names) => names.filter((name) => !name.startsWith("manifests/")));
+      const outcome = await prune(withoutManifests).catch(String);
+      expect(ids.filter(exists)).to.deep.equal(ids);
+      expect(outcome).to.include("listing may be incomplete");
+    });
+
+    it("does not take a backup for unfinished because a listing omits its manifest", async () => {
+      const id = idOn(1);
+      await addBackup(id);
+      const incomplete = listing((names) => names.filter((name) => !name.endsWith(`${id}.json`)));
+      await discardUnfinished(incomplete, { clusterId: "c", id });
+      expect(exists(id), "when a checkpoint is discarded").to.equal(true);
+      await prune(incomplete);
+      expect(exists(id), "when backups are pruned").to.equal(true);
+    });
   });
 });
