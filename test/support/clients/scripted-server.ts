@@ -68,6 +68,8 @@ export class ScriptedServer {
   /** Afterward, the port refuses connections. */
   async stop(): Promise<void> {
     this.#server.closeAllConnections();
+    // That leaves a connection whose TLS handshake has failed, for which `close` would wait forever.
+    for (const tcp of this.#tcpByPort.values()) tcp.destroy();
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
