@@ -8,6 +8,8 @@ import {
   S3Client,
   type S3ServiceException,
 } from "@aws-sdk/client-s3";
+import { DynamoError } from "../../client/errors.ts";
+import { CLI_ENV } from "../../common/api/deployment.ts";
 import { withRetries } from "../retry.ts";
 import { createProxyAgents } from "./proxy.ts";
 import type { BackupStorage } from "./storage.ts";
@@ -21,22 +23,27 @@ export class S3Storage implements BackupStorage {
   readonly #bucket: string;
   readonly #prefix: string;
 
-  /** @param directory the key prefix, without leading or trailing slashes; may be empty */
+  /**
+   * Throws DynamoError invalid_argument if DYNAMOKV_S3_PATH_STYLE or a proxy variable is invalid.
+   *
+   * @param directory the key prefix, without leading or trailing slashes; may be empty
+   */
   constructor({ bucket, directory }: { bucket: string; directory: string }) {
     // The user of this command has no control over the Node.js version, so the warning is useless.
     process.env["AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED"] ??= "true";
     this.#bucket = bucket;
     this.#prefix = directory === "" ? "" : `${directory}/`;
     const agents = createProxyAgents(process.env);
+    let region: Promise<string> | undefined;
     this.#client = new S3Client({
-      // With an agent of ours, the library would not wait for the answer, and some proxies reject the header.
-      ...(agents.httpAgent && { expectContinueHeader: false }),
-      // Not every server supports virtual-hosted-style addressing.
-      forcePathStyle: true,
+      region: () => (region ??= findRegion()),
+      // Some servers never answer this header, and some proxies reject it.
+      expectContinueHeader: false,
+      forcePathStyle: usesPathStyle(),
       // Servers other than AWS reject the newer checksums. The manifest has a checksum for each file anyway.
       requestChecksumCalculation: "WHEN_REQUIRED",
       responseChecksumValidation: "WHEN_REQUIRED",
-      // The configured region may be only a default, with the bucket in another one.
+      // The configured region may be that of the machine, with the bucket in another one.
       followRegionRedirects: true,
       requestHandler: {
         ...agents,
@@ -125,6 +132,25 @@ export class S3Storage implements BackupStorage {
       const hint = code === "InvalidObjectState" ? "; it is archived, so restore it in S3 first" : "";
       throw new Error(`${description}: ${message} (${code})${hint}`, { cause });
     }
+  }
+}
+
+/** Path style is the default, because most private servers have no DNS names for their buckets. */
+function usesPathStyle(): boolean {
+  const { [CLI_ENV.s3PathStyle]: text = "" } = process.env;
+  if (["", "true", "false"].includes(text)) return text !== "false";
+  const message = `${CLI_ENV.s3PathStyle} must be true or false, not ${JSON.stringify(text)}`;
+  throw new DynamoError(message, { code: "invalid_argument" });
+}
+
+/** Most other servers accept any region. For Amazon S3, a default could send the requests to the wrong partition. */
+async function findRegion(): Promise<string> {
+  const { config } = new S3Client();
+  try {
+    return await config.region();
+  } catch (cause) {
+    if ((await config.serviceConfiguredEndpoint?.()) !== undefined) return "us-east-1";
+    throw new Error("no region is configured; set AWS_REGION, or s3.region in Kubernetes", { cause });
   }
 }
 

@@ -257,8 +257,9 @@ need it, or the secret, to restore into a new cluster. An administrator (--user)
 cluster secret with --signing-key. Restoring such a backup always requires the public key.
 
 For S3, the region, credentials and endpoint come from the standard AWS variables and files: AWS_REGION,
-AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for S3-compatible servers, AWS_ENDPOINT_URL_S3. Requests to S3
-honor HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
+AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for S3-compatible servers, AWS_ENDPOINT_URL_S3. With an endpoint, the
+region defaults to us-east-1. For a server that wants the bucket in the host name, set DYNAMOKV_S3_PATH_STYLE=false.
+Requests to S3 honor HTTPS_PROXY, HTTP_PROXY and NO_PROXY.
 
 Examples:
   dynamokv backup --to backups --keep 14

@@ -84,6 +84,8 @@ export const CLI_ENV = {
   routing: "DYNAMOKV_ROUTING",
   /** The same for all attempts of one backup or restore, so that each resumes the previous one. */
   job: "DYNAMOKV_JOB",
+  /** "false" puts the S3 bucket into the host name instead of the path. */
+  s3PathStyle: "DYNAMOKV_S3_PATH_STYLE",
   /** The directory and listen address of the local cluster. The image sets both for `dynamokv dev`. */
   localDirectory: "DYNAMOKV_LOCAL_DIR",
   localListen: "DYNAMOKV_LOCAL_LISTEN",

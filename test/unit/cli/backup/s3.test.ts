@@ -21,7 +21,7 @@ describe("S3 and the proxy variables", () => {
 
   async function write(endpoint: string, variables: NodeJS.ProcessEnv, size = 1): Promise<void> {
     const aws = { AWS_REGION: "eu", AWS_ACCESS_KEY_ID: "id", AWS_SECRET_ACCESS_KEY: "secret" };
-    process.env = { ...aws, AWS_ENDPOINT_URL_S3: endpoint, ...variables };
+    process.env = { ...aws, AWS_EC2_METADATA_DISABLED: "true", AWS_ENDPOINT_URL_S3: endpoint, ...variables };
     const storage = new S3Storage({ bucket: "b", directory: "p" });
     await storage.write("file", new Uint8Array(size)).finally(() => storage.close());
   }
