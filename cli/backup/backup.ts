@@ -37,7 +37,7 @@ import {
   parseBackupTime,
   writeManifest,
 } from "./manifest.ts";
-import { CheckpointTimer, MAX_PARALLEL, mayResume, RESTORE_BUCKET, type ResumeFlags } from "./resume.ts";
+import { CheckpointTimer, isRestoreState, MAX_PARALLEL, mayResume, type ResumeFlags } from "./resume.ts";
 import type { BackupSigner } from "./signature.ts";
 import { type BackupStorage, hasCode } from "./storage.ts";
 
@@ -250,7 +250,7 @@ async function copyKeys(
       (page) => pages.read(page),
       async (page, segment) => {
         writer.unreadable += page.unreadable ?? 0;
-        const entries = page.items.filter(({ bucket }) => bucket !== RESTORE_BUCKET);
+        const entries = page.items.filter((entry) => !isRestoreState(entry));
         const lines = encodeEntryLines(entries);
         largestPageBytes = Math.max(lines.length, 0.99 * largestPageBytes, 1);
         const fitting = Math.floor(MAX_PAGE_BYTES_IN_FLIGHT / largestPageBytes);

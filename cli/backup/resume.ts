@@ -1,6 +1,9 @@
 import { type Command, Option } from "commander";
+import type { Entry } from "../../client/entry.ts";
+import { isObject, parseJson } from "../../client/http.ts";
 import { CLI_ENV } from "../../common/api/deployment.ts";
 import type { CliIo } from "../io.ts";
+import { parseBackupTime } from "./manifest.ts";
 
 /**
  * What backups and restores share in order to run in parallel and to resume. Neither resumes unless asked to: a
@@ -10,8 +13,21 @@ import type { CliIo } from "../io.ts";
 /** The most segments or files in progress. The CLI has one thread, which more would not make faster. */
 export const MAX_PARALLEL = 16;
 
-/** The bucket in which restores keep their checkpoints and the records of `--once`. Backups leave it out. */
+/** The bucket in which restores keep their checkpoints and the records of `--once`. */
 export const RESTORE_BUCKET = "dynamokv.restores";
+
+/**
+ * Whether this is such a checkpoint or record, and not a user's key in that bucket. Backups leave these out, because
+ * they would make another cluster skip a restore that it has not had.
+ */
+export function isRestoreState({ bucket, key, sort, siblings }: Entry): boolean {
+  if (bucket !== RESTORE_BUCKET || sort !== undefined || typeof key !== "string") return false;
+  const namesBackup = (value: unknown): boolean =>
+    isObject(value) && typeof value["backup"] === "string" && !Number.isNaN(parseBackupTime(value["backup"]));
+  return (
+    /^(?:once\.|[0-9a-f]{16}$)/.test(key) && siblings.every(({ bytes }) => namesBackup(parseJson(bytes)))
+  );
+}
 
 export interface ResumeFlags {
   readonly resume: boolean;
