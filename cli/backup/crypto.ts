@@ -75,7 +75,8 @@ export async function readPrivateKey(
     new DynamoError(`${path} is not a private key from \`dynamokv backup key\`: ${reason}`, {
       code: "invalid_argument",
     });
-  const text = await readFile(path, "utf8").catch((error: Error) => Promise.reject(invalid(error.message)));
+  const bytes = await readFile(path).catch((error: Error) => Promise.reject(invalid(error.message)));
+  const text = new TextDecoder().decode(bytes);
   const pem = openEnvelope(text, envelope);
   if (pem !== undefined)
     return {
@@ -85,7 +86,8 @@ export async function readPrivateKey(
   const identity = text.replaceAll(/^#.*/gm, "").trim();
   // The library's error would quote the key.
   const publicKey = await identityToRecipient(identity).catch(() => undefined);
-  if (!isPublicKey(publicKey)) throw invalid("expected one valid line that starts with AGE-SECRET-KEY-1");
+  if (!isPublicKey(publicKey))
+    throw invalid("expected one valid line that starts with AGE-SECRET-KEY-1, in UTF-8 and not UTF-16");
   const age = new AgeDecrypter();
   age.addIdentity(identity);
   return { publicKey, decrypter: (stored) => age.decrypt(stored).catch(() => undefined) };

@@ -91,8 +91,9 @@ export function parseSecretKeys(text: string): { keys: SecretKey[]; problems: st
   const keys: SecretKey[] = [];
   const problems: string[] = [];
   const lineById = new Map<number, number>();
-  text.split("\n").forEach((raw, index) => {
-    const line = raw.replace(/#.*$/, "").trim();
+  text.split(/\r\n?|\n/).forEach((raw, index) => {
+    // `trim` also removes a byte order mark.
+    const line = raw.replace(/#.*/s, "").trim();
     if (line === "") return;
     const parsed = parseLine(line);
     if (typeof parsed === "string") {
@@ -108,6 +109,8 @@ export function parseSecretKeys(text: string): { keys: SecretKey[]; problems: st
   if (problems.length === 0 && !keys.some((key) => key.retiredMs === undefined)) {
     problems.push("no active key (at least one key must not be `retired`)");
   }
+  if (problems.length > 0 && text.includes("\0"))
+    return { keys, problems: ["the file is UTF-16 or binary; it must be UTF-8 text"] };
   return { keys, problems };
 }
 

@@ -8,11 +8,11 @@ const MAX_FILE_BYTES = 256 * 1024;
 
 /** Reads a certificate or key file of at most 256 KiB. Rejects with UnusableFile. */
 export async function readPemFile(path: string): Promise<Buffer> {
-  try {
-    return (await readSmallFile(path, MAX_FILE_BYTES)).bytes;
-  } catch (error) {
-    throw new UnusableFile(`cannot read ${path}: ${(error as Error).message}`);
-  }
+  const { bytes } = await readSmallFile(path, MAX_FILE_BYTES).catch((error: Error) => {
+    throw new UnusableFile(`cannot read ${path}: ${error.message}`);
+  });
+  if (bytes.includes("-----BEGIN ")) return bytes;
+  throw new UnusableFile(`${path} is not PEM; convert it if it is DER, PKCS #12 or UTF-16`);
 }
 
 /** Creates a server context from a PEM certificate and key. Throws if they do not match. */

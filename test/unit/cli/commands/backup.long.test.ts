@@ -1,9 +1,9 @@
-import { randomBytes } from "node:crypto";
+import { generateKeyPairSync, randomBytes } from "node:crypto";
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect } from "chai";
-import { discardUnfinished } from "../../../../cli/backup/checkpoint.ts";
+import { type Checkpoint, discardUnfinished, writeCheckpoint } from "../../../../cli/backup/checkpoint.ts";
 import { type Manifest, writeManifest } from "../../../../cli/backup/manifest.ts";
 import { BackupSigner } from "../../../../cli/backup/signature.ts";
 import { DirectoryStorage } from "../../../../cli/backup/storage.ts";
@@ -332,6 +332,32 @@ describe("dynamokv backup and restore", () => {
     expect(Object.keys(to.store.liveValues())).to.have.length(20 - lost[0]! - lost[1]!);
   });
 
+  it("omits the records of restores, but not what users store in their bucket", async () => {
+    const [from, to] = [await storeWithKeys(), await stores.start()];
+    await from.run("backup", "--to", location);
+    await from.run("restore", "--from", location, "--once", "drill");
+    await from.store.lose(...Object.keys(from.store.liveValues()).filter((name) => !name.includes("once.")));
+    await interrupt(from, "/v1/batch", "restore", "--from", location);
+    const keysIn = ({ store }: Instance): string[] =>
+      Object.keys(store.liveValues()).flatMap((name) => /^dynamokv\.restores\/(.*)/.exec(name)?.[1] ?? []);
+    expect(keysIn(from), "the record of --once and a checkpoint").to.have.length(2);
+    const own = ["notes", "once.upon", "0123456789abcdef"];
+    for (const key of own) await from.client.put("dynamokv.restores", key, { backup: "nightly" });
+    await from.run("backup", "--to", "later");
+    await to.run("restore", "--from", "later");
+    expect(keysIn(to)).to.have.members(own);
+  });
+
+  it("reads a private key that was saved on Windows, or names its encoding", async () => {
+    const { run } = await stores.start();
+    const { out } = await run("backup", "key", "one.key");
+    const text = `\uFEFF# public key: ${out}${readFileSync("one.key", "utf8")}`.replaceAll("\n", "\r\n");
+    writeFileSync("one.key", text);
+    expect((await run("backup", "key", "one.key")).out).to.equal(out);
+    writeFileSync("one.key", text, "utf16le");
+    expect((await run("backup", "key", "one.key")).err).to.include("UTF-16");
+  });
+
   it("backs up a cluster that has lost members", async () => {
     const { run } = await storeWithKeys({ members: 1 });
     const { code, out } = await run("backup", "--to", location, "-o", "json");
@@ -412,6 +438,25 @@ describe("dynamokv backup and restore", () => {
         true,
         name === "the same job",
       ]);
+    }
+  });
+
+  it("a backup resumes a checkpoint of an earlier version, unless that encrypted without age", async () => {
+    const instance = await storeWithKeys();
+    const to = generateKeyPairSync("x25519")
+      .publicKey.export({ type: "spki", format: "der" })
+      .toString("base64");
+    for (const encryption of [undefined, { recipients: [{ to, from: to, key: "" }] }]) {
+      rmSync(location, { recursive: true, force: true });
+      await interruptBackup(instance);
+      const { unreadable: _, ...checkpoint } = JSON.parse(
+        readFileSync(files("unfinished")[0]!, "utf8").split("\n")[1]!,
+      ) as Checkpoint;
+      const signer = new BackupSigner(readSecretKeys(stores.secretFile)[0]);
+      await writeCheckpoint(new DirectoryStorage(location), { ...checkpoint, encryption }, signer);
+      const { code, err } = await instance.run("backup", "--to", location, "--resume");
+      expect([code, err.includes("Resuming")], err).to.deep.equal([0, encryption === undefined]);
+      expect((await instance.run("backup", "verify", "--from", location)).out).to.include("valid: 20 keys");
     }
   });
 

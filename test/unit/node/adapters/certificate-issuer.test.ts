@@ -76,6 +76,13 @@ describe("IssuedCertificate", () => {
     expect(issued.hasName("kv.example")).to.equal(false);
   });
 
+  it("accepts a CA and a key that were saved on Windows", async () => {
+    const forWindows = (pem: string): string => `\uFEFF${pem.trim().replaceAll("\n", "\r\n")}\r\n`;
+    writeIssuer({ ...testCa, certificate: forWindows(testCa.certificate), key: forWindows(testCa.key) });
+    const issued = await IssuedCertificate.open({ issuerFile, names });
+    expect((await fetchCertificate(issued, "localhost")).subjectaltname).to.include("DNS:localhost");
+  });
+
   const foreignNames = ["login.example.com", "login.shop", "other.shop.svc", "192.0.2.1", "2001:db8::2"];
 
   it("cannot be forged for other hosts with the key of a generated CA", async () => {

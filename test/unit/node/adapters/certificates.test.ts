@@ -1,3 +1,4 @@
+import { X509Certificate } from "node:crypto";
 import { copyFileSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -63,6 +64,19 @@ describe("FileCertificate", () => {
     expect(lines).to.have.length(1);
     expect(lines[0]).to.include({ level: "error", event: "certificate_renewal_overdue" });
     expect(lines[0]?.message).to.contain("expired at 2020-02-01");
+  });
+
+  it("accepts files that were saved on Windows, and names a file that is not PEM", async () => {
+    const { cert, key } = certificate("first");
+    const forWindows = (pem: Buffer): string => `\uFEFF${pem.toString().replaceAll("\n", "\r\n")}`;
+    writeFileSync(files.certificateFile, forWindows(cert));
+    writeFileSync(files.keyFile, forWindows(key));
+    const { validTo, raw } = new X509Certificate(cert);
+    expect((await FileCertificate.open(files)).expiresAtMs).to.equal(Date.parse(validTo));
+    for (const content of [raw, Buffer.from(forWindows(cert), "utf16le")]) {
+      writeFileSync(files.certificateFile, content);
+      expect(await FileCertificate.open(files).catch(String)).to.include("tls.crt is not PEM");
+    }
   });
 
   it("fails with the file names if the files are missing or do not match", async () => {

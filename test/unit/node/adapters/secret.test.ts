@@ -61,6 +61,22 @@ describe("cluster secret", () => {
     expect(keys[0]).to.deep.include({ id: 1, bytes: new Uint8Array(32).fill(2) });
   });
 
+  it("has the same keys however the file was saved, or names its encoding", async () => {
+    const text = `# clé\u2028one\n1 ${KEY_A} retired 2026-03-01\n7 ${KEY_B} # in use\n`;
+    write(text.replace("\u2028", " "));
+    const { keys } = await readSecretFile(path);
+    for (const saved of [
+      `\uFEFF${text.replaceAll("\n", "\r\n")}`,
+      text.replaceAll("\n", "\r"),
+      Buffer.from(text, "latin1"),
+    ]) {
+      writeFileSync(path, saved);
+      expect((await readSecretFile(path)).keys).to.deep.equal(keys);
+    }
+    writeFileSync(path, `\uFEFF${text}`, "utf16le");
+    expect(await readSecretFile(path).catch(String)).to.include("UTF-16");
+  });
+
   it("warns when the file is world-readable", async () => {
     write(`1 ${KEY_A}\n`, 0o644);
     expect((await readSecretFile(path)).warnings.join()).to.contain("chmod 600");
