@@ -51,24 +51,22 @@ export function readRoutingVariable(): boolean | undefined {
 
 function listBindings(root: string): string[] {
   try {
-    return readdirSync(root).filter(
-      (directory) => readOptionalFile(join(root, directory), "type") === "dynamokv",
-    );
+    return readdirSync(root).filter((directory) => readField(join(root, directory), "type") === "dynamokv");
   } catch (cause) {
-    throw invalidArgument(`cannot read the bindings in ${root}: ${String(cause)}`);
+    throw invalidArgument(`cannot read the bindings in ${root}: ${(cause as Error).message}`);
   }
 }
 
 function readBinding(directory: string): Binding {
-  const uri = readOptionalFile(directory, "uri");
+  const uri = readField(directory, "uri");
   if (uri === undefined) throw invalidArgument(`binding ${directory} has no uri file`);
   const ca = readOptionalFile(directory, "ca.crt");
   return {
     endpoints: [uri],
     ca: ca === undefined ? undefined : followFile(join(directory, "ca.crt"), ca),
-    user: readOptionalFile(directory, "username"),
-    password: followFile(join(directory, "password"), readOptionalFile(directory, "password") ?? ""),
-    routing: readOptionalFile(directory, "routing") === "true",
+    user: readField(directory, "username"),
+    password: followFile(join(directory, "password"), readField(directory, "password") ?? ""),
+    routing: readField(directory, "routing") === "true",
   };
 }
 
@@ -76,7 +74,7 @@ const REFRESH_MS = 1_000;
 
 /** Rereads a file periodically, because passwords and CAs are rotated while applications run. */
 function followFile(path: string, initial: string): () => string {
-  let content = initial.trim();
+  let content = initial;
   let lastReadMs = performance.now();
   return () => {
     if (content !== "" && performance.now() - lastReadMs < REFRESH_MS) return content;
@@ -86,13 +84,27 @@ function followFile(path: string, initial: string): () => string {
   };
 }
 
+/** Like `readOptionalFile`, but throws DynamoError invalid_argument for a file that is not text. */
+function readField(directory: string, name: string): string | undefined {
+  const text = readOptionalFile(directory, name);
+  if (text?.includes("\0") !== true) return text;
+  throw invalidArgument(`${join(directory, name)} is UTF-16 or binary; it must be UTF-8 text`);
+}
+
 /**
- * Returns the content without surrounding whitespace, such as a trailing newline, or undefined if there is no
- * file.
+ * Returns the content without surrounding whitespace, such as a trailing newline, and without byte order marks, of
+ * which a CA bundle can have one for each file that it was joined from.
  */
+function readText(path: string): string {
+  return readFileSync(path, "utf8")
+    .replaceAll(/^\uFEFF/gm, "")
+    .trim();
+}
+
+/** Like `readText`, but returns undefined if there is no file. */
 function readOptionalFile(...path: readonly string[]): string | undefined {
   try {
-    return readFileSync(join(...path), "utf8").trim();
+    return readText(join(...path));
   } catch {
     return undefined;
   }
@@ -100,7 +112,7 @@ function readOptionalFile(...path: readonly string[]): string | undefined {
 
 function readCaFile(path: string): string {
   try {
-    return readFileSync(path, "utf8");
+    return readText(path);
   } catch (cause) {
     throw invalidArgument(`cannot read CA file ${path}: ${String(cause)}`);
   }

@@ -7,8 +7,8 @@ import { DynamoError } from "./errors.ts";
 
 /**
  * Gives each endpoint a scheme, which is https if there is a CA. Throws DynamoError invalid_argument for an http endpoint
- * together with a CA, for one that may contain a password, and for an empty CA. The endpoints that it returns are safe
- * to quote.
+ * together with a CA, for one that may contain a password, and for a CA that is empty or not PEM. The endpoints that it
+ * returns are safe to quote.
  */
 export function secureEndpoints(endpoints: readonly string[], ca: unknown): string[] {
   if (!Array.isArray(endpoints) || endpoints.some((endpoint) => typeof endpoint !== "string"))
@@ -16,9 +16,12 @@ export function secureEndpoints(endpoints: readonly string[], ca: unknown): stri
   // All are checked before any is quoted, because a comma in a password splits its endpoint in two.
   if (endpoints.some((endpoint) => /[@?#]/.test(endpoint)))
     throw invalid("invalid endpoint; expected http://host:port; pass a user and a password separately");
+  const pem = String(typeof ca === "function" ? ca() : ca);
   // An empty CA is a mistake, such as a file that is not filled yet, and must not pass for a choice of plaintext.
-  if (String(typeof ca === "function" ? ca() : ca).trim() === "")
-    throw invalid("the CA is empty; give a certificate in PEM format, or omit the CA");
+  if (pem.trim() === "") throw invalid("the CA is empty; give a certificate in PEM format, or omit the CA");
+  // TLS would ignore such a CA, and blame the node's certificate.
+  if (ca && !/^\uFEFF?-----BEGIN [A-Z\d ]*CERTIFICATE-----[ \t\r]*\n/m.test(pem))
+    throw invalid("the CA is not PEM, or has no certificate; convert it if it is DER or UTF-16");
   return endpoints.map((endpoint: string) => {
     if (ca && isPlaintext(endpoint))
       throw invalid(

@@ -186,7 +186,13 @@ func findBinding(name string) (Config, error) {
 			return Config{}, invalid("cannot read the bindings: %v", err)
 		}
 		for _, entry := range entries {
-			if (name == "" || name == entry.Name()) && readText(root, entry.Name(), "type") == "dynamokv" {
+			if name != "" && name != entry.Name() {
+				continue
+			}
+			if err := checkText(filepath.Join(root, entry.Name()), "type"); err != nil {
+				return Config{}, err
+			}
+			if readText(root, entry.Name(), "type") == "dynamokv" {
 				found = append(found, entry.Name())
 			}
 		}
@@ -212,6 +218,9 @@ func findBinding(name string) (Config, error) {
 }
 
 func readBinding(directory string) (Config, error) {
+	if err := checkText(directory, "uri", "routing", "username", "password"); err != nil {
+		return Config{}, err
+	}
 	uri := readText(directory, "uri")
 	if uri == "" {
 		return Config{}, invalid("binding %s has no uri file", directory)
@@ -244,7 +253,19 @@ func (c *Client) reloadLogin(rejected login) bool {
 // readText returns an empty string if the file cannot be read.
 func readText(path ...string) string {
 	text, _ := os.ReadFile(filepath.Join(path...))
-	return strings.TrimSpace(string(text))
+	return strings.TrimSpace(strings.TrimPrefix(string(text), byteOrderMark))
+}
+
+const byteOrderMark = "\uFEFF"
+
+// checkText returns an error that names the first of these files that is not text.
+func checkText(directory string, names ...string) error {
+	for _, name := range names {
+		if strings.ContainsRune(readText(directory, name), 0) {
+			return invalid("%s is UTF-16 or binary; it must be UTF-8 text", filepath.Join(directory, name))
+		}
+	}
+	return nil
 }
 
 // Close closes the idle connections. It does not interrupt calls, watches or leases: cancel their contexts for that.

@@ -263,8 +263,9 @@ func loadCAs(file string) (*x509.CertPool, error) {
 		return nil, fmt.Errorf("cannot read the CA file: %w", err)
 	}
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("the CA file %s has no PEM certificate", file)
+	// The parser would skip a certificate after a mark, and a bundle can have one for each file that it was joined from.
+	if !roots.AppendCertsFromPEM(bytes.ReplaceAll(pem, []byte(byteOrderMark), nil)) {
+		return nil, fmt.Errorf("the CA file %s is not PEM, or has no certificate; convert it if it is DER or UTF-16", file)
 	}
 	return roots, nil
 }

@@ -17,6 +17,7 @@ import {
 } from "../support/clients/scripted-server.ts";
 import { until } from "../support/until.ts";
 import { type Command, Driver } from "../support/clients/driver.ts";
+import { describeBindingFiles } from "./binding-files.ts";
 import { type RoutingCase, runRoutingCase } from "./routing.ts";
 
 /** Runs cases.yaml, whose header explains the fields of these types. */
@@ -105,6 +106,7 @@ export function describeContract(name: string, commandLine: string): void {
       it(each.name, async () => {
         await Promise.all((each.calls ?? WRITES).map((kind) => new CaseRun(driver, each, kind).run()));
       });
+    describeBindingFiles(commandLine);
     describe("routing", () => {
       for (const each of routing) it(each.name, () => runRoutingCase(commandLine, each));
     });

@@ -82,7 +82,7 @@ def _password_reader(directory: Path) -> Callable[[], str]:
         nonlocal password, read_at
         if not password or time.monotonic() - read_at >= _PASSWORD_REFRESH_SECONDS:
             # The file may be missing briefly while the binding is being updated.
-            password = _read_field(directory, "password") or password
+            password = _read_text(directory / "password") or password
             # The password counts as fresh only once it is stored, or other threads would meanwhile send the old one.
             read_at = time.monotonic()
         return password
@@ -91,7 +91,15 @@ def _password_reader(directory: Path) -> Callable[[], str]:
 
 
 def _read_field(directory: Path, name: str) -> str | None:
+    """Like `_read_text`, but raises DynamoError for a file that is not text."""
+    text = _read_text(directory / name)
+    if text is not None and "\0" in text:
+        raise DynamoError(f"{directory / name} is UTF-16 or binary; it must be UTF-8 text", "invalid_argument")
+    return text
+
+
+def _read_text(path: Path) -> str | None:
     try:
-        return (directory / name).read_text().strip()
+        return path.read_text(encoding="utf-8-sig", errors="replace").strip()
     except OSError:
         return None

@@ -99,6 +99,9 @@ class CaFile:
         try:
             self._modified = os.stat(path).st_mtime_ns
             self._context = ssl.create_default_context(cafile=path)
+        except ssl.SSLError as error:
+            message = f"the CA file {path} is not PEM, or has no certificate; convert it if it is DER or UTF-16"
+            raise DynamoError(message, "invalid_argument") from error
         except OSError as error:
             raise DynamoError(f"cannot read the CA file {path}: {error}", "invalid_argument") from error
 

@@ -1,3 +1,4 @@
+import { X509Certificate } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
@@ -165,6 +166,16 @@ describe("dynamokv", () => {
         expect(err).to.include("the CA is empty");
         expect(server.requests).to.have.length(0);
       }
+    });
+
+    it("refuses a file that is not PEM", async () => {
+      const file = path.join(scratch, "ca.der");
+      writeFileSync(file, new X509Certificate(identity.ca).raw);
+      const { endpoint } = await serve(() => oneValue("1"), identity);
+      const runs = await Promise.all(
+        commands.map((command) => cli([...command, endpoint, "--ca-file", file])),
+      );
+      for (const { err } of runs) expect(err).to.include("not PEM");
     });
 
     it("ignores it for the local cluster", async () => {

@@ -66,7 +66,7 @@ public final class Driver {
       try {
         Driver driver = BY_CLIENT.computeIfAbsent(command.client, name -> new Driver(command));
         threads.execute(() -> driver.respond(command));
-      } catch (IllegalArgumentException refusal) {
+      } catch (IllegalArgumentException | IllegalStateException refusal) {
         OUT.println(GSON.toJson(Map.of("id", command.id, "error", describe(refusal))));
       }
     }

@@ -52,7 +52,7 @@ record Binding(List<String> endpoints, Path caFile, Supplier<String> login, bool
     try (var directories = Files.list(root)) {
       return directories
           .filter(directory -> name == null || directory.endsWith(name))
-          .filter(directory -> directory.endsWith("dynamokv") || "dynamokv".equals(read(directory, "type")))
+          .filter(directory -> directory.endsWith("dynamokv") || "dynamokv".equals(readField(directory, "type")))
           .toList();
     } catch (IOException cause) {
       throw new IllegalStateException("cannot read the bindings in " + root + ": " + cause, cause);
@@ -60,19 +60,29 @@ record Binding(List<String> endpoints, Path caFile, Supplier<String> login, bool
   }
 
   private static Binding fromDirectory(Path directory) {
-    String uri = read(directory, "uri");
+    String uri = readField(directory, "uri");
     if (uri == null) throw new IllegalStateException("cannot read " + directory.resolve("uri"));
+    // The login is read again during calls, which must not fail in this way, so it is checked only here.
+    for (String file : List.of("username", "password")) readField(directory, file);
     Path caFile = directory.resolve("ca.crt");
     return new Binding(
         List.of(uri),
         Files.exists(caFile) ? caFile : null,
         () -> basic(read(directory, "username"), read(directory, "password")),
-        "true".equals(read(directory, "routing")));
+        "true".equals(readField(directory, "routing")));
   }
 
+  /** Like {@link #read}, but throws IllegalStateException for a file that is not text. */
+  private static String readField(Path directory, String file) {
+    String text = read(directory, file);
+    if (text == null || text.indexOf(0) < 0) return text;
+    throw new IllegalStateException(directory.resolve(file) + " is UTF-16 or binary; it must be UTF-8 text");
+  }
+
+  /** Drops a byte order mark and surrounding whitespace. Returns null if the file cannot be read. */
   private static String read(Path directory, String file) {
     try {
-      return Files.readString(directory.resolve(file)).strip();
+      return new String(Files.readAllBytes(directory.resolve(file)), UTF_8).replaceFirst("^\uFEFF", "").strip();
     } catch (IOException missing) {
       return null;
     }

@@ -1,5 +1,8 @@
 package io.dynamokv;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -28,7 +31,10 @@ record CaFile(Path path) implements X509TrustManager {
   }
 
   private X509TrustManager load() throws CertificateException {
-    try (var file = Files.newInputStream(path)) {
+    try {
+      // The parser misses a certificate after a byte order mark. ISO 8859-1 keeps all other bytes, as DER needs.
+      String text = Files.readString(path, ISO_8859_1).replace("\u00EF\u00BB\u00BF-----", "-----");
+      var file = new ByteArrayInputStream(text.getBytes(ISO_8859_1));
       var store = KeyStore.getInstance(KeyStore.getDefaultType());
       store.load(null, null);
       for (var ca : CertificateFactory.getInstance("X.509").generateCertificates(file))
@@ -37,6 +43,9 @@ record CaFile(Path path) implements X509TrustManager {
       var factory = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
       factory.init(store);
       return (X509TrustManager) factory.getTrustManagers()[0];
+    } catch (CertificateException cause) {
+      throw new CertificateException(
+          "the CA file " + path + " is not PEM, or has no certificate; convert it if it is UTF-16", cause);
     } catch (IOException | GeneralSecurityException cause) {
       throw new CertificateException("cannot read the CA file " + path + ": " + cause, cause);
     }
