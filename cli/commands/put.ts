@@ -3,7 +3,7 @@ import { readFile } from "node:fs/promises";
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { Entry } from "../../client/entry.ts";
 import { type Condition, keyOf } from "../../client/options.ts";
-import { inferContentType, isJson, isJsonType, JSON_TYPE } from "../../common/api/content-type.ts";
+import { inferContentType, isJsonType, isTextType, JSON_TYPE } from "../../common/api/content-type.ts";
 import { bucketKind, DEFAULT_CONTENT_TYPE } from "../../common/api/http.ts";
 import { parseTtl, parseSeconds } from "../duration.ts";
 import { globalOptions, openClient } from "../global-options.ts";
@@ -55,6 +55,8 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
       `
 Clients read valid JSON, such as [1], 41 or true, as JSON, other text as a string, and anything else as bytes. An ID
 that would not survive as a number stays text. To store 41 as a string, pass --content-type text/plain.
+A file named *.json must be JSON. JSON and text must be UTF-8, and are stored without a byte order mark. Values of
+other types keep every byte.
 
 A put overwrites the key's value, with its expiry, maximum age and content type. With --context, it replaces only what
 that get showed, and a value that was written since stays as a sibling. In a .lww bucket, the later one wins,
@@ -75,17 +77,17 @@ Examples:
     )
     .action(async (bucket: string, key: string, value: string | undefined, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<PutOptions>() };
-      const content = await readValue(value, options.file, io);
+      const isDocument = bucketKind(bucket) === "documents";
+      const given =
+        options.contentType ?? (isDocument || /\.json$/i.test(options.file ?? "") ? JSON_TYPE : undefined);
+      const { content, contentType } = interpret(await readValue(value, options.file, io), given, isDocument);
       const client = openClient(options);
       try {
         const { context, ifMatch, ifAbsent } = options;
-        const isDocument = bucketKind(bucket) === "documents";
         const putOptions = {
           // The put of a document needs a read, which must not need more replicas than the write does.
           ...(isDocument && options.w !== undefined && { r: options.w }),
-          contentType: isDocument
-            ? (options.contentType ?? JSON_TYPE)
-            : chooseContentType(content, options.contentType),
+          contentType,
           ...(ifMatch === undefined ? {} : { ifMatch }),
           ...(ifAbsent === undefined ? {} : { ifAbsent }),
           ...(options.ttl === undefined ? {} : { ttlSeconds: options.ttl }),
@@ -99,6 +101,7 @@ Examples:
             ? await client.put(bucket, keyOf(name), content, putOptions)
             : await client.put({ bucket, ...name, context }, content, putOptions);
         io.out(formatWriteResult("stored", result, options.output));
+        if (given === undefined) io.err(explainType(content, contentType));
         exit(EXIT.ok);
       } finally {
         client.close();
@@ -134,16 +137,52 @@ export function formatWriteResult(
   return `${verb}\n${context && `context: ${context}\n`}${etag && `etag: ${etag}\n`}`;
 }
 
-/** Throws UsageError if clients could not read the value as the `given` type. */
-function chooseContentType(value: Buffer, given: string | undefined): string {
+/**
+ * Infers the content type unless it is `given`, and drops the byte order mark of what clients will read as JSON or
+ * text. Throws UsageError if they could not read the value as the given type.
+ */
+function interpret(
+  bytes: Buffer,
+  given: string | undefined,
+  isDocument: boolean,
+): { content: Buffer; contentType: string } {
   // An archive or a serialized message can be valid UTF-8, but then has control characters.
-  const isText = isUtf8(value) && !value.some((byte) => byte < 0x20 && !WHITESPACE.includes(byte));
-  if (given === undefined) return isText ? inferContentType(value.toString()) : DEFAULT_CONTENT_TYPE;
-  if (isJsonType(given) && !(isText && isJson(value.toString())))
-    throw new UsageError(
-      `--content-type is ${given}, but the value is not JSON; a string needs quotes: '"text"'`,
+  const isText =
+    given === undefined
+      ? isUtf8(bytes) && !bytes.some((byte) => byte < 0x20 && !WHITESPACE.includes(byte))
+      : isJsonType(given) || isTextType(given);
+  if (!isText) return { content: bytes, contentType: given ?? DEFAULT_CONTENT_TYPE };
+  const refusal = (reason: string): UsageError =>
+    new UsageError(
+      `clients could not read the value as ${given}, because ${reason}${isDocument ? "" : ", or pass another --content-type"}`,
     );
-  return given;
+  if (!isUtf8(bytes)) throw refusal("it is not UTF-8; convert it with iconv");
+  const text = new TextDecoder().decode(bytes);
+  // The node checks the JSON of a document.
+  const problem = !isDocument && given !== undefined && isJsonType(given) ? findJsonProblem(text) : undefined;
+  if (problem !== undefined)
+    throw refusal(`it is not JSON (${problem}); correct it, put quotes around a string`);
+  return { content: Buffer.from(text), contentType: given ?? inferContentType(text) };
+}
+
+function findJsonProblem(text: string): string | undefined {
+  if (text.includes("\0")) return "it is UTF-16 or binary";
+  try {
+    JSON.parse(text);
+    return undefined;
+  } catch (error) {
+    return (error as Error).message;
+  }
+}
+
+/** Returns a note if the inferred type may not be the intended one, and otherwise the empty string. */
+function explainType(content: Buffer, contentType: string): string {
+  const note = (reading: string): string =>
+    `Clients will read ${reading}. Pass --content-type to omit this note.\n`;
+  if (contentType === DEFAULT_CONTENT_TYPE) return note("bytes, because the value is not UTF-8 text");
+  const text = content.toString().trim();
+  const problem = /^(?:\{.*\}|\[.*\])$/s.test(text) ? findJsonProblem(text) : undefined;
+  return problem === undefined ? "" : note(`a string, because the value is not JSON (${problem})`);
 }
 
 const WHITESPACE = Buffer.from("\t\n\r");
