@@ -134,6 +134,8 @@ function parseObject(text: string): Fields {
   try {
     record = JSON.parse(text);
   } catch (error) {
+    if (/\}\r+\{/.test(text))
+      throw new LineError("the lines end with CR; convert them with `tr '\\r' '\\n'`");
     throw new LineError(`not JSON (${(error as Error).message}); ${expected}`);
   }
   if (!isObject(record)) throw new LineError(`found ${describeType(record)}, but ${expected}`);
@@ -186,8 +188,10 @@ function parseExported(record: Fields, bucket: Name): Content {
     const path = `siblings[${i}].`;
     checkFields(fields, ["value", "contentType", "modified", "expires", "renewableUntil"], path);
     parseString(fields, "contentType", path);
-    for (const field of ["modified", "expires", "renewableUntil"]) parseTime(fields, field, path);
-    const sibling = parseSibling(fields);
+    const [modified, expires, renewableUntil] = ["modified", "expires", "renewableUntil"].map((field) =>
+      parseTime(fields, field, path)?.toISOString(),
+    );
+    const sibling = parseSibling({ ...fields, modified, expires, renewableUntil });
     if (sibling === undefined) throw new LineError(`"${path}value" must be padded base64; ${USE_PLAIN_LINE}`);
     // Require `modified`, which only an export writes, to catch text that happens to be valid base64, such as "Peru".
     if (sibling.modified === undefined)
@@ -241,13 +245,14 @@ function parseString(record: Fields, field: string, path = ""): string {
 function parseTime(record: Fields, field: string, path = ""): Date | undefined {
   const text = record[field];
   if (text === undefined) return undefined;
-  const day = typeof text === "string" ? RFC_3339.exec(text)?.[1] : undefined;
-  const time = new Date(day === undefined ? Number.NaN : (text as string));
+  const [, day, clock, hours = "+00", minutes = "00"] = (typeof text === "string" && TIME.exec(text)) || [];
+  const time = new Date(day === undefined ? Number.NaN : `${day}T${clock}${hours}:${minutes}`);
   if (!Number.isNaN(time.getTime()) && new Date(day!).toISOString().startsWith(day!)) return time;
   throw new LineError(`"${path}${field}" must be a time with its offset, such as "2040-01-31T10:00:00Z"`);
 }
 
-const RFC_3339 = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:\d\d)$/;
+/** RFC 3339, and the shorter offsets and times that ISO 8601 and SQL databases have. */
+const TIME = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(?:Z|UTC|([+-]\d\d)(?::?(\d\d))?)$/i;
 
 function describeType(value: unknown): string {
   if (value === null) return "null";

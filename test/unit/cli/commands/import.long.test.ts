@@ -404,6 +404,32 @@ describe("dynamokv export and import", () => {
     expect(store.liveValues()).to.deep.equal({ "b.lww/k": ["new"] });
   });
 
+  it("import takes the usual spellings of a time with an offset", async () => {
+    const { client, run } = await stores.start();
+    const times = [
+      "2040-01-31 10:00:00Z",
+      "2040-01-31t10:00:00.000z",
+      "2040-01-31 12:00:00+02",
+      "2040-01-31T05:00:00-05",
+      "2040-01-31 15:30:00 +0530",
+      "2040-01-31T10:00Z",
+    ];
+    const lines = times.flatMap((expires) => [
+      { key: `plain ${expires}`, value: 1, expires },
+      {
+        key: encodeURIComponent(`exported ${expires}`),
+        siblings: [{ value: "dg==", contentType: "text/plain", modified: "2026-01-01 00:00Z", expires }],
+      },
+    ]);
+    writeFileSync(file, lines.map((line) => JSON.stringify(line)).join("\n"));
+    const { code, err } = await run("import", file, "--into", "b");
+    expect(code, err).to.equal(0);
+    for (const key of times.flatMap((time) => [`plain ${time}`, `exported ${time}`]))
+      expect((await client.get("b", key)).current!.expires, key).to.deep.equal(
+        new Date("2040-01-31T10:00:00Z"),
+      );
+  });
+
   it("import names the line and the field of a mistake, and stores nothing of that file", async () => {
     const { store, run } = await stores.start();
     const good = '{"bucket":"b","key":"good","value":1}\n';
@@ -451,6 +477,7 @@ describe("dynamokv export and import", () => {
       await expectRefusal(good + line!, `2: ${problem}`);
     await expectRefusal(Buffer.from(good + plain({ value: "é" }), "latin1"), "2: the line is not UTF-8");
     await expectRefusal(Buffer.from(`\uFEFF${good}`, "utf16le"), "1: the file is UTF-16");
+    await expectRefusal((good + good).replaceAll("\n", "\r"), "1: the lines end with CR");
     await expectRefusal(gzipSync(good), "1: the file is compressed");
     await expectRefusal(good + plain({ bucket: "c" }), '2: "bucket" is c', "--into", "d");
     const { endpoint } = store.server;
