@@ -26,6 +26,11 @@ export function formatName({ bucket, key, sort }: BucketKey): string {
   return [bucket, key, ...(sort === undefined ? [] : [sort])].map(format).join("/");
 }
 
+/** Quotes and escapes a name if it has a control character, such as a newline. */
+export function onOneLine(name: string): string {
+  return /\p{Control}/u.test(name) ? JSON.stringify(name) : name;
+}
+
 /** Percent-encodes the parts, which preserves every byte. */
 export function nameToJson({ bucket, key, sort }: BucketKey): Record<keyof BucketKey, string | undefined> {
   return {

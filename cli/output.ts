@@ -5,13 +5,13 @@ import type { AdminMember, NodeAddress } from "../common/api/admin.ts";
 import type { RingPlan, RingPlanNode } from "../common/api/ring.ts";
 import { type NodeNames, formatBytes, sortByName } from "../common/format.ts";
 import type { CliIo } from "./io.ts";
-import { formatName, nameToJson } from "./names.ts";
+import { formatName, nameToJson, onOneLine } from "./names.ts";
 
 /** Formats tables, dry runs and ring plans. */
 
-/** Aligns columns with spaces, without trailing padding. */
+/** Aligns columns with spaces, without trailing padding. Quotes a cell that has a control character. */
 export function formatTable(header: readonly string[], rows: readonly (readonly string[])[]): string {
-  const lines = [header, ...rows];
+  const lines = [header, ...rows].map((line) => line.map(onOneLine));
   const widths = header.map((_, column) => Math.max(...lines.map((line) => (line[column] ?? "").length)));
   return lines
     .map(

@@ -5,6 +5,7 @@ import type { BucketSettings } from "../../common/api/admin.ts";
 import type { AccessRules } from "../../common/api/auth.ts";
 import { updateAcl } from "../acl.ts";
 import { type CliIo, UsageError } from "../io.ts";
+import { onOneLine } from "../names.ts";
 import { withRetries } from "../retry.ts";
 import { latestRing, updateBuckets } from "../ring.ts";
 
@@ -63,8 +64,8 @@ export async function restoreBucketSettings(
   for (const name of differing)
     io.err(
       missing.includes(name)
-        ? `${dryRun ? "Would restore" : "Restored"} the settings of bucket ${name}.\n`
-        : `Bucket ${name} has different settings than in the backup; see \`dynamokv bucket\`.\n`,
+        ? `${dryRun ? "Would restore" : "Restored"} the settings of bucket ${onOneLine(name)}.\n`
+        : `Bucket ${onOneLine(name)} has different settings than in the backup; see \`dynamokv bucket\`.\n`,
     );
   return {
     bucketsConfigured: missing.length,

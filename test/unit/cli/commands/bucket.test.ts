@@ -68,6 +68,11 @@ describe("dynamokv bucket", () => {
     expect((await bucket("list")).out).to.match(/^no bucket has settings/);
   });
 
+  it("escapes a name that would break the table", async () => {
+    fake.buckets = [{ name: "a\nb\tc", ttlSeconds: 5_400 }];
+    expect((await bucket()).out).to.match(/^BUCKET .*\n"a\\nb\\tc" +values .*\n$/);
+  });
+
   it("set changes only the given settings", async () => {
     const run = await bucket("set", "sessions.lww", "--ttl", "30m", "--max-age", "12h");
     expect([run.code, run.err]).to.deep.equal([0, ""]);
