@@ -1,5 +1,6 @@
 // Converts a full export in the format "DynamoDB JSON" to lines for `dynamokv import` (docs/how-to/migrate.md).
 // Needs Node.js 22 or later.
+import { isUtf8 } from "node:buffer";
 import { pipeline } from "node:stream/promises";
 import { parseArgs } from "node:util";
 
@@ -54,9 +55,17 @@ function toExpiry(attribute) {
 let lineNumber = 0;
 let hasSeenTtl = false;
 
-function convert(line) {
+/** Drops a byte order mark, which an export that was joined from several files can have on any line. */
+const utf8 = new TextDecoder();
+
+function convert(latin1) {
   lineNumber += 1;
+  const bytes = Buffer.from(latin1, "latin1");
+  if (!isUtf8(bytes) || bytes.includes(0))
+    throw new Error("not UTF-8: decompress the export with gunzip, or convert it with iconv");
+  const line = utf8.decode(bytes);
   if (line.trim() === "") return "";
+  if (/\}\r+\{/.test(line)) throw new Error("the lines end with CR: convert them with tr");
   const { Item: item } = JSON.parse(line);
   if (item === undefined) throw new Error('"Item" is missing: pass the data files of a full export');
   const key = toKey(item, names.key);
@@ -82,7 +91,8 @@ async function* convertLines(chunks) {
     );
 }
 
-await pipeline(process.stdin.setEncoding("utf8"), convertLines, process.stdout).catch((error) => {
+// Latin-1 keeps every byte until its line is decoded.
+await pipeline(process.stdin.setEncoding("latin1"), convertLines, process.stdout).catch((error) => {
   console.error(`line ${lineNumber}: ${error.message}`);
   process.exitCode = 1;
 });

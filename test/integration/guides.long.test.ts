@@ -23,7 +23,7 @@ function runBlock<T = void>(guide: string, text: string, variables: object, resu
   return (runInThisContext(source) as (variables: object) => Promise<T>)(variables);
 }
 
-function runScript(name: string, args: readonly string[], input = "") {
+function runScript(name: string, args: readonly string[], input: string | Buffer = "") {
   return new Promise<{ code: number | null; out: string; err: string }>((resolve) => {
     const child = execFile(process.execPath, [example(name), ...args], (_, out, err) =>
       resolve({ code: child.exitCode, out, err }),
@@ -176,6 +176,22 @@ describe("cluster: the code of the guides", () => {
         expect(entries[3]!.text()).to.equal(
           '{"k":"/wA=","s":10,"v":{"ids":[1234567890123456789],"list":["a\u2028",null,false,["AA=="],["b"]]}}',
         );
+      }
+    });
+
+    it("skips byte order marks, and stops at a line that is not UTF-8", async () => {
+      const line = JSON.stringify({ Item: { k: { S: "é" } } });
+      const run = (input: string | Buffer) => runScript("from-dynamodb.mjs", ["--key", "k"], input);
+      expect((await run(`\uFEFF${line}\r\n`.repeat(2))).out).to.equal(
+        '{"key":"é","value":{"k":"é"}}\n'.repeat(2),
+      );
+      for (const input of [
+        Buffer.from(line, "latin1"),
+        Buffer.from(`\uFEFF${line}`, "utf16le"),
+        gzipSync(line),
+      ]) {
+        const { code, out, err } = await run(input);
+        expect(`${code} ${out}${err}`).to.match(/^1 line 1: not UTF-8/);
       }
     });
 
