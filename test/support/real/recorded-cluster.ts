@@ -1,149 +1,151 @@
-import { cpSync, mkdirSync, readdirSync, readFileSync } from "node:fs";
+import { execFile } from "node:child_process";
+import { closeSync, cpSync, openSync, readFileSync } from "node:fs";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
-import { adminTokenFrom } from "../../../cli/secrets.ts";
-import { AdminClient } from "../../../client/admin.ts";
-import { DynamoClient, type Entry } from "../../../client/client.ts";
-import type { BucketSettings } from "../../../common/api/admin.ts";
-import { dynamokv, expectCode } from "./local-cluster-harness.ts";
-import { SingleNode } from "./single-node.ts";
+import { Api } from "../formats/api.ts";
 import { eventually } from "../until.ts";
+import { SingleNode } from "./single-node.ts";
 
-/**
- * The fixtures of each release, in a directory named after its version. `make fixtures` writes them, and they never
- * change afterwards:
- *
- * - `node-1/`, `node-2/`: the data directories of a cluster with one replica per key, so that no node can make
- *   up for what the other fails to read. The first holds hints for the second.
- * - `cluster-secret`: the secret of that cluster, which protects nothing else.
- * - `backup/`: a backup of it.
- * - `contents.json`: what it contains (`Contents`).
- * - `messages.json`: calls between nodes (peer-messages.ts).
- */
-export const RELEASES = fileURLToPath(new URL("../../fixtures/releases", import.meta.url));
+export const THIS_CHECKOUT = path.join(import.meta.dirname, "../../..");
 
-export function recordedVersions(): string[] {
-  return readdirSync(RELEASES).filter((name) => /^\d+\.\d+\.\d+$/.test(name));
-}
-
-export function readFixture(version: string, name: string): unknown {
-  return JSON.parse(readFileSync(path.join(RELEASES, version, name), "utf8"));
-}
-
-export interface Contents {
-  /** ISO 8601. */
-  readonly recordedAt: string;
-  /** May write the bucket "plain", and nothing else. */
-  readonly credentials: { readonly user: string; readonly password: string };
-  readonly buckets: readonly BucketSettings[];
-  /** What `describeEntry` returns a year after `recordedAt`, including keys without a value. */
-  readonly entries: readonly RecordedEntry[];
-}
-
-export interface RecordedEntry {
-  readonly bucket: string;
-  readonly key: string;
-  readonly sort?: string;
-  readonly values: readonly { value: string; contentType: string; expires?: string }[];
-}
-
-export const YEAR_SECONDS = 365 * 86_400;
-
-/** Names must be text. Values are decoded as Latin-1, which preserves any bytes. */
-export function describeEntry({ bucket, key, sort, siblings }: Entry): RecordedEntry {
-  const values = siblings.map(({ bytes, contentType, expires }) => ({
-    value: Buffer.from(bytes).toString("latin1"),
-    contentType,
-    ...(expires && { expires: expires.toISOString() }),
-  }));
-  return {
-    bucket: String(bucket),
-    key: String(key),
-    ...(sort !== undefined && { sort: String(sort) }),
-    values: values.sort((a, b) => (a.value < b.value ? -1 : 1)),
-  };
-}
-
-/** Sends the retry of a put that the fixtures contain, and whose value has been replaced there. */
-export async function retryPut(client: DynamoClient): Promise<void> {
-  await client.put("plain", "retried", "a retry", { requestId: "retried", attempt: 2 });
+export interface RecordedClusterOptions {
+  readonly nodes: number;
+  readonly secretFile: string;
+  /** The time that the nodes' clocks show at first, in Unix milliseconds. */
+  readonly nowMs: number;
+  /** The directory of the compiled code that the nodes and the CLI run. */
+  readonly checkout?: string;
+  /** Flags of the nodes, named without the leading dashes. */
+  readonly settings?: Readonly<Record<string, string>>;
 }
 
 const TIMEOUT_MS = 30_000;
+const [ADMIN_PORT, PEER_PORT, REDIS_PORT] = [1, 2, 3];
 
-/** Real nodes that share a cluster secret, and whose clocks start at a given time. */
+/** Real nodes of any version, whose clocks are set so that a fixture's age does not matter. */
 export class RecordedCluster {
   readonly nodes: readonly SingleNode[];
-  readonly secretFile: string;
-  readonly #env: Readonly<Record<string, string>>;
-  readonly #clients: { close(): void }[] = [];
+  readonly #options: RecordedClusterOptions;
+  #clockOffsetMs: number;
 
-  constructor({ nodes, secretFile, nowMs }: { nodes: number; secretFile: string; nowMs: number }) {
-    this.nodes = Array.from({ length: nodes }, () => new SingleNode());
-    this.secretFile = secretFile;
-    for (const { directory } of this.nodes) cpSync(secretFile, path.join(directory, "secret"));
-    const clock = `const now = Date.now; Date.now = () => now() + ${nowMs - Date.now()};`;
-    this.#env = { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(clock)}` };
+  constructor(options: RecordedClusterOptions) {
+    this.#options = options;
+    this.#clockOffsetMs = options.nowMs - Date.now();
+    this.nodes = Array.from({ length: options.nodes }, () => new SingleNode());
+    for (const { directory } of this.nodes) cpSync(options.secretFile, path.join(directory, "secret"));
   }
 
-  /** Gives each node a copy of its data directory in `directory`. */
-  copyFrom(directory: string): void {
-    for (const [i, { dataDir }] of this.nodes.entries()) {
-      mkdirSync(dataDir);
-      cpSync(path.join(directory, `node-${i + 1}`), dataDir, { recursive: true });
-    }
+  get nowMs(): number {
+    return Date.now() + this.#clockOffsetMs;
   }
 
-  async spawn(): Promise<void> {
-    const seeds = this.nodes.map(({ clientPort }) => `127.0.0.1:${clientPort + 2}`).join(",");
-    for (const [i, node] of this.nodes.entries())
-      await node.spawn({ env: this.#env, settings: { name: `node-${i + 1}`, seeds } });
+  /** Takes effect for the processes that start from now on. */
+  advanceClock(ms: number): void {
+    this.#clockOffsetMs += ms;
   }
 
-  /** A client of the first node. */
-  connect(credentials: { user?: string; password?: string } = {}): DynamoClient {
-    const endpoints = [`127.0.0.1:${this.nodes[0]!.clientPort}`];
-    const client = new DynamoClient({ endpoints, routing: false, timeoutMs: TIMEOUT_MS, ...credentials });
-    this.#clients.push(client);
-    return client;
-  }
-
-  async admin(index = 0): Promise<AdminClient> {
-    const token = await adminTokenFrom(this.secretFile);
-    const admin = new AdminClient({ endpoint: this.nodes[index]!.admin, token, timeoutMs: TIMEOUT_MS });
-    this.#clients.push(admin);
-    return admin;
-  }
-
-  /** Runs the CLI against the first node, and returns its output. Throws if it fails. */
-  async run(...args: string[]): Promise<string> {
-    const { clientPort, admin } = this.nodes[0]!;
-    const flags = [
-      "--endpoint",
-      `127.0.0.1:${clientPort}`,
-      "--admin",
-      admin,
-      "--secret-file",
-      this.secretFile,
-    ];
-    const run = await dynamokv([...args, ...flags, "--timeout-ms", String(TIMEOUT_MS)], { env: this.#env });
-    return expectCode(run, 0).out;
-  }
-
-  /** Resolves when all nodes serve, and have delivered their hints. */
-  async waitUntilSettled(): Promise<void> {
-    for (const node of this.nodes) await node.waitUntilServing();
-    for (const index of this.nodes.keys()) {
-      const admin = await this.admin(index);
-      await eventually(async () => {
-        const { pending } = (await admin.status()).hints;
-        if (Object.values(pending).some((count) => count > 0)) throw new Error("hints are still pending");
+  /** Resolves when the processes have started, which may be before they listen. */
+  async start(indexes: readonly number[] = [...this.nodes.keys()]): Promise<void> {
+    const seeds = this.nodes.map(({ clientPort }) => `127.0.0.1:${clientPort + PEER_PORT}`).join(",");
+    for (const index of indexes) {
+      const node = this.nodes[index]!;
+      const quorum = String(Math.min(2, this.nodes.length));
+      const settings = {
+        name: `node-${index + 1}`,
+        seeds,
+        "redis-listen": `127.0.0.1:${node.clientPort + REDIS_PORT}`,
+        "read-quorum": quorum,
+        "write-quorum": quorum,
+        ...this.#options.settings,
+      };
+      const log = openSync(path.join(node.directory, "log"), "a");
+      await node.spawn({
+        main: this.#program("node"),
+        env: this.#env(),
+        settings,
+        stdio: ["ignore", log, log],
       });
+      closeSync(log);
     }
+  }
+
+  async stop(
+    indexes: readonly number[] = [...this.nodes.keys()],
+    signal: NodeJS.Signals = "SIGTERM",
+  ): Promise<void> {
+    await Promise.all(indexes.map((index) => this.nodes[index]!.terminate(signal)));
+  }
+
+  /** Resolves when the node is ready. Rejects with its log if it has exited. */
+  async api(index = 0): Promise<Api> {
+    await this.#poll(index, "/readyz");
+    return this.#api(index);
+  }
+
+  /** Creates the ring of nodes that have started with empty data directories. */
+  async bootstrap(replicas: number): Promise<void> {
+    const members = [];
+    for (const index of this.nodes.keys())
+      members.push(((await this.#poll(index, "/admin/v1/status"))["node"] as { id: string }).id);
+    const body = JSON.stringify({ clusterId: "fixtures", members, replicas, partitions: 16 });
+    const headers = { "content-type": "application/json" };
+    await eventually(() =>
+      this.#api(0).call({ method: "POST", path: "/admin/v1/ring/bootstrap", headers, body }),
+    );
+  }
+
+  /** Resolves to the first node when all are ready, and have delivered their hints. */
+  async settle(): Promise<Api> {
+    for (const index of this.nodes.keys()) await this.api(index);
+    for (const index of this.nodes.keys())
+      await eventually(`node-${index + 1} to deliver its hints`, async () => {
+        const { pending } = (await this.#poll(index, "/admin/v1/status"))["hints"] as { pending: object };
+        return Object.values(pending).every((count) => count === 0);
+      });
+    return this.#api(0);
+  }
+
+  /** Runs the CLI against the cluster, and returns its output. Rejects if it fails. */
+  readonly run = (...args: string[]): Promise<string> => {
+    const urls = (offset: number): string =>
+      this.nodes.map(({ clientPort }) => `http://127.0.0.1:${clientPort + offset}`).join(",");
+    const flags = ["--endpoint", urls(0), "--admin", urls(ADMIN_PORT), "--timeout-ms", String(TIMEOUT_MS)];
+    const command = [this.#program("cli"), ...args, ...flags, "--secret-file", this.#options.secretFile];
+    return new Promise((resolve, reject) =>
+      execFile(process.execPath, command, { env: { ...process.env, ...this.#env() } }, (error, out) =>
+        error ? reject(new Error(`${error.message}${out}`)) : resolve(out),
+      ),
+    );
+  };
+
+  log(index: number): string {
+    return readFileSync(path.join(this.nodes[index]!.directory, "log"), "utf8");
   }
 
   async remove(): Promise<void> {
-    for (const client of this.#clients) client.close();
-    for (const node of this.nodes) await node.remove();
+    await Promise.all(this.nodes.map((node) => node.remove()));
+  }
+
+  #api(index: number): Api {
+    const client = this.nodes[index]!.clientPort;
+    const ports = { client, admin: client + ADMIN_PORT, redis: client + REDIS_PORT };
+    return new Api(ports, this.#options.secretFile);
+  }
+
+  async #poll(index: number, route: string): Promise<Readonly<Record<string, unknown>>> {
+    const hasExited = (): boolean => !this.nodes[index]!.isRunning;
+    const attempt = async () => {
+      if (hasExited()) throw new Error(`node-${index + 1} has exited:\n${this.log(index)}`);
+      return (await this.#api(index).call({ method: "GET", path: route })).body;
+    };
+    return eventually(`${route} of node-${index + 1}`, attempt, { isFatal: hasExited });
+  }
+
+  #program(name: "node" | "cli"): string {
+    return path.join(this.#options.checkout ?? THIS_CHECKOUT, "dist", name, "main.js");
+  }
+
+  #env(): Record<string, string> {
+    const clock = `const now = Date.now; Date.now = () => now() + ${this.#clockOffsetMs};`;
+    return { NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(clock)}` };
   }
 }

@@ -18,6 +18,8 @@ import { reservePorts } from "./free-ports.ts";
  * file.
  */
 export interface SingleNodeOptions {
+  /** The node's entry point, if it is not that of this checkout. */
+  readonly main?: string;
   readonly stdio?: StdioOptions;
   readonly env?: Readonly<Record<string, string>>;
   /** Shell commands to run before the node, such as `ulimit -n 64;`. */
@@ -53,6 +55,7 @@ export class SingleNode {
 
   /** Resolves when the process has started, which may be before the node is listening. */
   async spawn({
+    main = NODE_MAIN,
     stdio = "ignore",
     env = {},
     shell = "",
@@ -72,7 +75,7 @@ export class SingleNode {
       ...overrides,
     };
     const args = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, value]);
-    const command = [process.execPath, NODE_MAIN, ...args, ...flags];
+    const command = [process.execPath, main, ...args, ...flags];
     this.child = spawn("sh", ["-c", `${shell} exec "$@"`, "sh", ...command], {
       stdio,
       env: { ...process.env, [ENV.shutdownDelayMs]: "0", ...env },
