@@ -25,7 +25,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The upgrade test builds the previous release.
+          # The upgrade test builds earlier commits.
           fetch-depth: 0
       # The checkout does not belong to the container's user.
       - run: git config --global --add safe.directory '*'

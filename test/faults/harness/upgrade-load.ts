@@ -1,0 +1,182 @@
+import { existsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { expect } from "chai";
+import { DynamoClient, DynamoError, type Entry } from "../../../client/client.ts";
+import { waitForConvergence } from "../../support/real/convergence.ts";
+import { FaultCluster } from "../../support/real/fault-cluster.ts";
+import { type FaultNode, NODE_MAIN } from "../../support/real/fault-node.ts";
+
+export const WRITERS = 4;
+/** Each writer completes this many rounds before nodes stop, while they are down, and after they have started. */
+const ROUNDS_PER_PHASE = 3;
+const ROUND_PAUSE_MS = 100;
+const TIMEOUT_MS = 30_000;
+/** For calls that may fail, so that a round ends soon while the cluster is down. */
+const SHORT_TIMEOUT_MS = 1_000;
+const CONVERGENCE_TIMEOUT_MS = 120_000;
+
+/** The rounds in which a write was sent, and those in which it was also acknowledged. */
+class Outcomes {
+  readonly sent: string[] = [];
+  readonly acknowledged: string[] = [];
+}
+
+/** The only writer of its keys, documents and items, so it knows what they must contain. */
+class Writer {
+  rounds = 0;
+  readonly #key: string;
+  readonly #mayFail: boolean;
+  /** Its context may have been issued by the other version. */
+  #lastPut: Entry | undefined;
+  readonly #puts = new Outcomes();
+  readonly #overwrites = new Outcomes();
+  readonly #updates = new Outcomes();
+  readonly #itemPuts = new Outcomes();
+  readonly #itemDeletes = new Outcomes();
+
+  constructor(key: string, mayFail: boolean) {
+    this.#key = key;
+    this.#mayFail = mayFail;
+  }
+
+  async writeRound(client: DynamoClient): Promise<void> {
+    const [key, round] = [this.#key, String(this.rounds + 1).padStart(6, "0")];
+    const attempt = async <T>(outcomes: Outcomes, write: () => Promise<T>): Promise<T | undefined> => {
+      outcomes.sent.push(round);
+      try {
+        const result = await write();
+        outcomes.acknowledged.push(round);
+        return result;
+      } catch (error) {
+        if (this.#mayFail && error instanceof DynamoError) return undefined;
+        throw error;
+      }
+    };
+    const target = this.#lastPut ?? { bucket: "plain", key, context: "none" };
+    this.#lastPut = (await attempt(this.#puts, () => client.put(target, round))) ?? this.#lastPut;
+    // No later write touches this key, so none can make up for its loss.
+    await attempt(this.#overwrites, async () =>
+      client.put(await client.put("overwritten", `${key}-${round}`, "old"), round),
+    );
+    await attempt(this.#updates, () =>
+      client.document("carts.doc", key).apply([
+        { op: "increment", path: "rounds", by: 1 },
+        { op: "add", path: "members", members: [round] },
+      ]),
+    );
+    const items = client.items("items", key);
+    const item = await attempt(this.#itemPuts, () => items.putBlind(round, round));
+    if (item !== undefined && this.rounds % 2 === 1)
+      await attempt(this.#itemDeletes, () => client.delete(item));
+    await attempt(new Outcomes(), () =>
+      Promise.all([client.get("plain", key), items.range({ limit: 1 }).next()]),
+    );
+    this.rounds += 1;
+  }
+
+  /** A write that has failed may have been applied or not. */
+  async verify(client: DynamoClient): Promise<void> {
+    const key = this.#key;
+    const read = async (bucket: string, name: string): Promise<string[]> =>
+      (await client.get(bucket, name, { r: 3 })).siblings.map(({ bytes }) => Buffer.from(bytes).toString());
+    const without = (all: string[], others: string[]): string[] =>
+      all.filter((each) => !others.includes(each));
+
+    const [values, replaced] = [await read("plain", key), this.#puts.acknowledged.slice(0, -1)];
+    expect(Math.max(...values.map(Number)), key).to.be.at.least(Number(this.#puts.acknowledged.at(-1)));
+    expect(without(this.#puts.sent, replaced), key).to.include.members(values);
+    for (const round of this.#overwrites.acknowledged)
+      expect(await read("overwritten", `${key}-${round}`), `${key}-${round}`).to.deep.equal([round]);
+
+    const document = await client.document("carts.doc", key, { r: 3 }).get();
+    const { rounds, members } = document as { rounds: number; members: string[] };
+    expect(members, key).to.include.members(this.#updates.acknowledged).and.have.length(rounds);
+
+    const items: string[] = [];
+    for await (const item of client.items("items", key).range({ r: 3 })) items.push(item.text()!);
+    expect(items, key).to.include.members(without(this.#itemPuts.acknowledged, this.#itemDeletes.sent));
+    expect(without(this.#itemPuts.sent, this.#itemDeletes.acknowledged), key).to.include.members(items);
+  }
+}
+
+/** A cluster that starts with an earlier commit, and is upgraded to this checkout while clients write. */
+export class UpgradedCluster {
+  /** Four nodes, so that requests are forwarded and hints are stored between the two versions. */
+  readonly cluster = new FaultCluster({ members: 4, unjoined: 0, partitions: 16 });
+  /** The entry point of the earlier commit. */
+  readonly earlierMain: string;
+  /** Fails over to another node, as an application's client does. */
+  readonly client: DynamoClient;
+  /** One for each node. */
+  readonly readers = this.cluster.nodes.map(
+    (node) => new DynamoClient({ endpoints: [node.client], routing: false, timeoutMs: TIMEOUT_MS }),
+  );
+  readonly #writers: readonly Writer[];
+
+  /** Unless `mayFail` is set, a failed call fails the upgrade. */
+  constructor(commit: string, { mayFail }: { mayFail: boolean }) {
+    this.earlierMain = fileURLToPath(
+      new URL(`../../../dist/earlier/${commit}/dist/node/main.js`, import.meta.url),
+    );
+    if (!existsSync(this.earlierMain))
+      throw new Error(`run test/faults/build-earlier-versions.sh ${commit} first`);
+    const endpoints = this.cluster.nodes.map((node) => node.client);
+    this.client = new DynamoClient({ endpoints, timeoutMs: mayFail ? SHORT_TIMEOUT_MS : TIMEOUT_MS });
+    this.#writers = Array.from({ length: WRITERS }, (_, i) => new Writer(`writer-${i}`, mayFail));
+  }
+
+  async start(): Promise<void> {
+    for (const node of this.cluster.nodes) node.program = this.earlierMain;
+    await this.cluster.bootstrap({
+      // Both repairs run between the versions, where they could take each other's records for corrupt.
+      DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "2000",
+      DYNAMOKV_SCRUB_INTERVAL_MS: "5000",
+      // A busy machine can exceed the default.
+      DYNAMOKV_REDIS_TIMEOUT_MS: "10000",
+    });
+    // Makes the nodes exchange their usage.
+    await this.cluster.command(["bucket", "set", "plain", "--quota-bytes", "1GiB"]);
+    // These get the long timeout, so that each writer has acknowledged writes of the earlier version.
+    for (let round = 0; round < ROUNDS_PER_PHASE; round++)
+      for (const writer of this.#writers) await writer.writeRound(this.readers[0]!);
+  }
+
+  /** Stops all of these nodes, and then starts them with this checkout. */
+  async upgradeUnderLoad(nodes: readonly FaultNode[]): Promise<void> {
+    const load = { isRunning: true };
+    const write = async (writer: Writer): Promise<void> => {
+      for (; load.isRunning; await sleep(ROUND_PAUSE_MS)) await writer.writeRound(this.client);
+    };
+    const awaitRounds = async (count = ROUNDS_PER_PHASE): Promise<void> => {
+      const goals = this.#writers.map(({ rounds }) => rounds + count);
+      while (load.isRunning && this.#writers.some(({ rounds }, i) => rounds < goals[i]!)) await sleep(50);
+    };
+    const restart = async (): Promise<void> => {
+      await awaitRounds();
+      await Promise.all(nodes.map((node) => node.terminate("SIGTERM")));
+      await awaitRounds(nodes.length === this.cluster.nodes.length ? 1 : ROUNDS_PER_PHASE);
+      for (const node of nodes) node.program = NODE_MAIN;
+      await Promise.all(nodes.map((node) => node.start()));
+      await awaitRounds();
+    };
+    const tasks = [restart(), ...this.#writers.map(write)].map((task) =>
+      task.finally(() => (load.isRunning = false)),
+    );
+    // After a failure, no task may outlive the test and start a node.
+    await Promise.allSettled(tasks);
+    await Promise.all(tasks);
+  }
+
+  /** Waits until the replicas agree, and checks through each node that every acknowledged write is there. */
+  async verify(): Promise<void> {
+    await waitForConvergence(this.cluster, CONVERGENCE_TIMEOUT_MS);
+    for (const reader of this.readers)
+      await Promise.all(this.#writers.map((writer) => writer.verify(reader)));
+  }
+
+  async remove(): Promise<void> {
+    for (const each of [this.client, ...this.readers]) each.close();
+    await this.cluster.remove();
+  }
+}
