@@ -44,6 +44,16 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
       throttleBy: database,
     }),
   },
+  row_undecodable: {
+    log: ({ database, position, reason }) => ({
+      level: "error",
+      message:
+        `the row at ${position} in ${database}.db matches its checksum, but this version cannot decode it (${reason}); ` +
+        "the row is kept, and this node does not serve it",
+      action: 'see "records_undecodable" in the troubleshooting guide',
+      throttleBy: database,
+    }),
+  },
   retries_dropped: { count: ({ droppedRetries }, { count }) => droppedRetries.inc(count) },
   rows_expired: { count: ({ expiredRows }, { rows }) => expiredRows.inc(rows) },
   indexes_rebuilt: {

@@ -24,7 +24,7 @@ export const APPLICATION_ID = 0x444b5631;
 /**
  * record_hint_for finds one owner's hints among millions for others. It contains only hints, so it costs
  * data.db nothing. record_item orders the items that are not deleted. The scrub verifies it against the records.
- * record_lost lists the loss markers and placeholders, which have a 2 in the tombstone column. It is normally empty.
+ * record_lost lists the rows without a name, such as loss markers, which have a 2 in the tombstone column. It is normally empty.
  */
 const INDEXES = `
   CREATE UNIQUE INDEX record_position ON record (position);

@@ -328,6 +328,13 @@ export type StorageEvent =
     }
   | { readonly kind: "commit_failed"; readonly code: string; readonly message: string }
   | { readonly kind: "row_corrupt"; readonly database: "data" | "hints" }
+  /** See storage/undecodable.ts. `position` is in hex, and `reason` is the decoder's error. */
+  | {
+      readonly kind: "row_undecodable";
+      readonly database: "data" | "hints";
+      readonly position: string;
+      readonly reason: string;
+    }
   /**
    * A corrupt index was rebuilt. `rowsDisplaced` counts the rows that it had hidden and whose keys were
    * written again in the meantime, so that the table had two rows for one position.

@@ -40,7 +40,8 @@ export interface HintStore {
   /**
    * Repairs a hint that a batch listed in `corruptHints`. The writer rewrites the row if it still has a valid
    * copy, and moves it back if it is stored at the wrong position. Otherwise there is nothing left to
-   * deliver, so the owner is removed and the result is `hint_lost`. Resolves when the change is durable.
+   * deliver, so the owner is removed and the result is `hint_lost`. A hint whose record is undecodable stays, with
+   * the result `undecodable_row`. Resolves when the change is durable.
    */
   repairHint(hint: HintRef): Promise<StoreResult>;
 }
@@ -117,7 +118,8 @@ export interface MisplacedRowStore {
    * Deletes the rows, along with their contribution to the Merkle tree and their hint markers. A row is kept
    * if:
    *
-   * - its digest differs from the given one, because it has been written since; or
+   * - its digest differs from the given one, because it has been written since;
+   * - it is undecodable; or
    * - it is flagged `isUnreadable` but the writer can read it, because its cached page is valid while the
    *   page on disk is not. The row is then rewritten so that readers can read it too.
    *

@@ -187,6 +187,8 @@ export class CorruptRows {
     const hasAskedAll = isOwner && reachable.length === peers.length && ring.current() === initialRing;
     const complete = async ({ position, wasReported }: CorruptRow): Promise<boolean> => {
       const isIn = (positions: readonly Uint8Array[]): boolean => positions.includes(position);
+      // An owner has a copy that this node cannot decode, so the key is neither lost nor complete here.
+      if (pulls.some(({ undecodable }) => isIn(undecodable))) return false;
       const hasNoCopy = hasAskedAll && !pulls.some(({ stored }) => isIn(stored));
       const absent = pulls.filter(
         ({ missing, corrupt }, i) => areRefilled[i] && isIn(missing) && !isIn(corrupt),
@@ -201,7 +203,7 @@ export class CorruptRows {
         return false;
       }
       this.#rows.delete(position.join());
-      if (state === "lost" || state === "absent") return false;
+      if (state === "lost" || state === "absent" || state === "undecodable") return false;
       // The owners that have lost their copies are this node, the forgotten ones, and these peers.
       const damaged = pulls.filter(({ corrupt }, i) => haveLostRows[i]! || isIn(corrupt));
       const lostCopies = 1 + (replicas - owners.length) + damaged.length;

@@ -198,7 +198,7 @@ export class HintedHandoff {
       const limits = { rows, bytes: HANDOFF.batchBytes };
       const batch = await store.hintsFor({ owner, after: state.after, limits });
       if (batch.kind === "failed") return this.#onRoundInterrupted(owner, state, round);
-      await this.#repairHints(batch.corruptHints, owner);
+      const hasUndecodable = await this.#repairHints(batch.corruptHints, owner);
       if (state.after === undefined) await this.#checkIndex(owner, state, batch);
       if (state.after === undefined) state.displacedSoFar = false;
       const deliveries = await Promise.all(
@@ -210,6 +210,7 @@ export class HintedHandoff {
       if (results.length > 0) this.#deps.observer.event({ kind, peerId: owner, results, durationMs });
       if (state.after === undefined) state.passStartedMs = startMs;
       if (results.some((result) => result !== "delivered")) state.passStartedMs = undefined;
+      if (hasUndecodable) state.passStartedMs = undefined;
       if (batch.next === undefined) state.deliveredUpToMs = state.passStartedMs ?? state.deliveredUpToMs;
       state.after = batch.next;
       if (recordDeliveries(deliveries, round) > 0) state.failures = 0;
@@ -248,14 +249,18 @@ export class HintedHandoff {
     await this.#deps.store.repairHint({ position: CORRUPT_INDEX_POSITION, owner });
   }
 
-  async #repairHints(corrupt: readonly CorruptHint[], owner: NodeId): Promise<void> {
+  /** Returns whether one of the hints stays undelivered because its record is undecodable. */
+  async #repairHints(corrupt: readonly CorruptHint[], owner: NodeId): Promise<boolean> {
+    let hasUndecodable = false;
     for (const { position, database } of corrupt) {
       if (database === "data") this.#deps.onCorruptRow(position);
       const result = await this.#deps.store.repairHint({ position, owner });
       if (result.kind === "ok") continue;
       if (result.code === "hint_lost") this.#deps.onLost({ position, owner });
-      if (result.code === "storage_lost") return;
+      hasUndecodable ||= result.code === "undecodable_row";
+      if (result.code === "storage_lost") break;
     }
+    return hasUndecodable;
   }
 
   #onRoundCompleted(owner: NodeId, state: OwnerState, round: Round): void {
@@ -351,6 +356,7 @@ type SendStatus = "delivered" | "rejected" | "failed";
 
 const PERMANENT_ERRORS: ReadonlySet<StoreErrorCode> = new Set([
   "invalid_record",
+  "undecodable_row",
   "key_collision",
   "record_too_large",
 ]);

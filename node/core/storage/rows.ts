@@ -14,14 +14,15 @@ import { attachSuperseded } from "../version/superseded.ts";
 
 /**
  * The result of verifying a row. SQLite does not detect a flipped bit inside a value, so each row stores the
- * MD5 of its record and every read recomputes it. A record that was damaged before it was hashed matches its digest,
- * so it must also decode. A corrupt row is treated as lost: it is never served or merged, and its `localActor` is
- * discarded with it.
+ * MD5 of its record and every read recomputes it. A corrupt row is treated as lost: it is never served or merged, and
+ * its `localActor` is discarded with it.
  */
 export type CheckedRow =
   | { readonly state: "absent" }
   /** `owners` are the owners of the hint, as far as they are readable. */
   | { readonly state: "corrupt"; readonly owners: readonly string[] }
+  /** The row matches its digest, and must be kept as it is (undecodable.ts). */
+  | { readonly state: "undecodable" }
   /** See `isLossMarker`. */
   | { readonly state: "lost" }
   /** A hint without a record. See `isHintMarker`. */
@@ -34,12 +35,13 @@ export function checkRow(row: StoredRow | undefined, hash: Digester): CheckedRow
   if (matchingDigest(row, hash) === undefined) return { state: "corrupt", owners: row.hintFor };
   if (isHintMarker(row)) return { state: "marker", row };
   if (isLossMarker(row)) return { state: "lost" };
-  try {
-    return { state: isPartial(row) ? "partial" : "valid", row, record: decodeFully(row.record) };
-  } catch (error) {
-    if (error instanceof MalformedBytes) return { state: "corrupt", owners: row.hintFor };
-    throw error;
-  }
+  const record = tryDecode(() => decodeFully(row.record));
+  if (record === undefined) return { state: "undecodable" };
+  return { state: isPartial(row) ? "partial" : "valid", row, record };
+}
+
+export function isUndecodable(row: StoredRow | undefined, hash: Digester): boolean {
+  return checkRow(row, hash).state === "undecodable";
 }
 
 /** Also checks the parts that a record keeps encoded. Throws MalformedBytes. */
@@ -52,12 +54,12 @@ export function decodeFully(bytes: Uint8Array): KeyRecord {
   return record;
 }
 
-/** False for a corrupt row, a partial one and a loss marker. */
+/** False for a corrupt, undecodable or partial row, and for a loss marker. */
 export function isIntact(row: StoredRow, hash: Digester): boolean {
-  return checkRow(row, hash).state !== "corrupt" && !isPartial(row) && !isLossMarker(row);
+  return verifiedDigest(row, hash) !== undefined && !isPartial(row);
 }
 
-/** The MD5 of the record of a valid or partial row. Undefined for a corrupt one and for a loss marker. */
+/** The MD5 of the record of a valid or partial row. Undefined for a corrupt or undecodable one, and a loss marker. */
 export function verifiedDigest(row: StoredRow, hash: Digester): Uint8Array | undefined {
   const digest = matchingDigest(row, hash);
   return digest && (isHintMarker(row) || tryDecode(() => decodeFully(row.record))) && digest;
@@ -99,7 +101,7 @@ const PARTIAL_MARK = encodeUtf8("partial:");
  * record.
  *
  * A marker is replicated like a record. It is stored only where there is no row, and any record replaces it. It does
- * not decode, so code that does not check for markers treats it as corrupt.
+ * not decode, so code that does not check for markers cannot serve it.
  */
 export function isLossMarker({ position, record }: Pick<StoredRow, "position" | "record">): boolean {
   return (
@@ -120,11 +122,24 @@ function lossRecord(position: Uint8Array): Uint8Array {
 const LOSS_MARK = encodeUtf8("lost:");
 
 /**
- * Whether this is a corrupt row of which only the position is known, as a salvage leaves it. Like a loss marker, it has no
- * bucket or key, so the item index does not list it.
+ * Whether this is a corrupt row of which only the position is known, as a salvage or the quarantine of an undecodable
+ * record leaves it. Like a loss marker, it has no bucket or key, so the item index does not list it.
  */
 export function isPlaceholder({ record }: Pick<StoredRow, "record">): boolean {
   return record.length === UNREADABLE_RECORD.length;
+}
+
+/**
+ * A placeholder needs a non-zero digest. Otherwise it would leave no trace in the Merkle tree, and a transfer would
+ * treat the key as absent.
+ */
+export function placeholder(position: Uint8Array): StoredRow {
+  return { position, digest: position, record: UNREADABLE_RECORD, localActor: EMPTY, hintFor: [] };
+}
+
+/** Whether a row has no readable bucket and key: a loss marker, a placeholder or a record in an unknown format. */
+export function isNameless({ record }: Pick<StoredRow, "record">): boolean {
+  return record.length > 0 && tryDecode(() => decodeRecordKey(record)) === undefined;
 }
 
 /** `isTombstone` for an encoded record. False for a hint marker and for undecodable bytes. */
@@ -134,17 +149,17 @@ export function isTombstoneRecord(record: Uint8Array): boolean {
 
 /**
  * The key under which the item index lists a row. Undefined for a plain key, a deleted or erased item, an emptied
- * document, a hint marker and undecodable bytes. A partial item is listed even if it looks deleted, because it may lack
- * a later write.
+ * document, a hint marker and a nameless row. A partial item is listed even if it looks deleted, because it may lack a
+ * later write. So is an undecodable one, which a range read must report.
  */
 export function itemIndexKey(row: Pick<StoredRow, "record" | "digest">): Uint8Array | undefined {
   const { record } = row;
   if (record.length === 0) return undefined;
   return tryDecode(() => {
     const { bucket, key } = decodeRecordKey(record);
-    const isLiveItem =
-      bucket.length === 0 && (isPartial(row) || visibleLifetimes(decodeRecord(record), 0).length > 0);
-    return isLiveItem ? key : undefined;
+    if (bucket.length > 0) return undefined;
+    const item = isPartial(row) ? undefined : tryDecode(() => decodeFully(record));
+    return item === undefined || visibleLifetimes(item, 0).length > 0 ? key : undefined;
   });
 }
 
@@ -231,8 +246,8 @@ const EMPTY = new Uint8Array(0);
  * - for a hint marker, the record in data.db;
  * - if both databases have a record, their merge.
  *
- * A row that is corrupt or stored at another key's position is never sent. Readers use this to determine what
- * to deliver, and the writer to verify that exactly that was delivered.
+ * A row that is undecodable, corrupt or stored at another key's position is never sent, and counts as "corrupt" here.
+ * Readers use this to determine what to deliver, and the writer to verify that exactly that was delivered.
  */
 type HintPayload =
   | { readonly state: "record"; readonly record: Uint8Array; readonly digest: Uint8Array }

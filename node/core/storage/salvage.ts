@@ -5,12 +5,11 @@ import {
   INITIAL_GC_EPOCH,
   type StoredRow,
   type StoreIdentity,
-  UNREADABLE_RECORD,
 } from "../ports/database.ts";
 import { type Digester, generateId, type Random } from "../ports/runtime.ts";
 import { TreeWriter } from "./merkle/tree.ts";
-import { checkRow } from "./rows.ts";
-import { expectedPosition, mergeDisplaced } from "./writer/batch.ts";
+import { checkRow, placeholder } from "./rows.ts";
+import { expectedPosition, placeDisplaced } from "./writer/batch.ts";
 import { ExpiryIndex } from "./writer/gc.ts";
 
 interface SalvageDeps {
@@ -42,7 +41,7 @@ const NO_ACTOR = new Uint8Array(0);
  *
  * Invariants:
  *
- * - No intact row is discarded, so a salvage needs no other replica.
+ * - No intact row is discarded, not even an undecodable one, so a salvage needs no other replica.
  * - An unreadable row of data.db never counts as absent. It is stored as a corrupt row if its position is known, and
  *   otherwise the node goes into recovery.
  * - The new database inherits the GC epoch, so stale data remains stale (repair/recovery/stale-data.ts).
@@ -71,13 +70,14 @@ export class Salvage {
     const row = { ...found, position, localActor: NO_ACTOR };
     // A key has two rows if it was written while a corrupt index hid the first.
     const before = target.read(position);
-    const after = before === undefined ? row : mergeDisplaced(before, row, hash);
-    if (after === undefined) return;
-    const stored = after === row ? checked : checkRow(after, hash);
-    if ("record" in stored)
-      this.#expiry.changed(target, position, { before: undefined, after: stored.record }, name === "data");
-    this.#write(before, after);
-    this.#result.rowsCopied += 1;
+    const written = before === undefined ? [row] : placeDisplaced(before, row, hash);
+    for (const after of written) {
+      const stored = after === row ? checked : checkRow(after, hash);
+      if ("record" in stored)
+        this.#expiry.changed(target, position, { before: undefined, after: stored.record }, name === "data");
+      this.#write(before && target.read(after.position), after);
+    }
+    if (written.length > 0) this.#result.rowsCopied += 1;
   }
 
   /** Records that the old database had a row at this position. */
@@ -88,16 +88,7 @@ export class Salvage {
     if (this.#deps.name === "hints") return;
     if (this.#result.corrupt.length < MAX_CORRUPT_POSITIONS)
       this.#result.corrupt.push(Uint8Array.from(position));
-    // The placeholder needs a non-zero digest. Otherwise it would leave no trace in the Merkle tree, and a transfer
-    // would treat the key as absent.
-    const digest = position;
-    this.#write(undefined, {
-      position,
-      digest,
-      record: UNREADABLE_RECORD,
-      localActor: NO_ACTOR,
-      hintFor: [],
-    });
+    this.#write(undefined, placeholder(position));
   }
 
   /**

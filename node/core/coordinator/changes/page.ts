@@ -13,6 +13,7 @@ import {
 } from "../../ring/ring.ts";
 import { isRingOutdated, REPLICATE } from "../../rpc/replica-endpoints.ts";
 import { decodeRecordKey, sameKey } from "../../storage/rows.ts";
+import { isDecodable } from "../../storage/undecodable.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
 import { EncodedRecord } from "../../version/context.ts";
 import { toClientName } from "../../version/item-name.ts";
@@ -25,6 +26,8 @@ import {
   type RequestPlan,
 } from "../quorum/plan.ts";
 import { majorityOf } from "../quorum/quorum.ts";
+import { readReplicas } from "../quorum/read-round.ts";
+import { isBlockedByUndecodable } from "../quorum/read.ts";
 import { findPageEnd, mergeLists, type PageDeps } from "../scan/page.ts";
 import { POSITION_ORDER, queryOwners, roundPosition } from "../scan/scan.ts";
 import type { BucketKey, ChangesRequest, RequestError, ScannedRecord } from "../types.ts";
@@ -366,7 +369,8 @@ export class PageReader {
       };
       const rows = await this.#deps.member.call(node, READ_ROWS, query, plan);
       if (rows === undefined) return void this.#failed.add(node);
-      for (const [i, row] of rows.entries()) own[i]?.rows.set(node, row);
+      for (const [i, row] of rows.entries())
+        own[i]?.rows.set(node, node === this.#deps.self ? row : refuseUndecodable(row));
       if (rows.length < own.length) count = Math.min(count, keys.indexOf(own[rows.length]!));
       plan.reservation?.grow(totalBytes(rows));
     });
@@ -384,7 +388,7 @@ export class PageReader {
         step.map(async (key, i) => this.#hasMajority(key) && this.#writeBack(key, merged[i]!.bytes)),
       );
       for (const [i, key] of step.entries()) {
-        if (this.#isUnreadable(key)) {
+        if (this.#isUnreadable(key) || (!isOnMajority[i] && (await this.#isUndecodable(key)))) {
           key.isDone = true;
           this.#unreadable.add(toLatin1(key.position));
           continue;
@@ -426,6 +430,21 @@ export class PageReader {
     const rows = survivingOwnersOf(this.#deps.ring, key.partition).map((node) => key.rows.get(node));
     if (rows.some((row) => row?.isLost)) return true;
     return rows.some((row) => row?.isCorrupt) && rows.every((row) => row?.isCorrupt || row?.isComplete);
+  }
+
+  /**
+   * Whether undecodable records deny the key a majority, which no repair will change. Only a read tells them from
+   * corrupt rows. The key is logged again when they have been quarantined and replaced.
+   */
+  async #isUndecodable(key: ListedKey): Promise<boolean> {
+    const routes = this.#routesOf(key);
+    const { owners } = routes.read;
+    const r = majorityOf(owners, this.#plan.quorum);
+    const hasNoRecord = (row: MemberRow | undefined): boolean => row?.isCorrupt === true && !row.record;
+    if (owners.filter((node) => !hasNoRecord(key.rows.get(node))).length >= r) return false;
+    const quorum = { ...this.#plan.quorum, r, pr: r };
+    const plan = { ...this.#within(1 / 2), position: key.position, routes, quorum };
+    return isBlockedByUndecodable(await readReplicas(key.name, plan, this.#deps), r);
   }
 
   #hasMajority(key: ListedKey): boolean {
@@ -528,6 +547,12 @@ function countDone(keys: readonly ListedKey[]): number {
 /** Distinguishes the keys and items of one bucket. */
 function idOf({ bucket, key }: BucketKey): string {
   return `${bucket.length} ${toLatin1(key)}`;
+}
+
+/** A record that this node cannot decode counts like a corrupt row. */
+function refuseUndecodable(row: MemberRow): MemberRow {
+  if (row.record === undefined || isDecodable(row.record)) return row;
+  return { record: undefined, isComplete: false, isCorrupt: true, isLost: false };
 }
 
 function totalBytes(rows: readonly MemberRow[]): number {

@@ -12,6 +12,7 @@ import {
 } from "../../ports/scan.ts";
 import type { Endpoint } from "../../rpc/endpoint.ts";
 import { type FencedRequest, isRingOutdated, type OutdatedRing } from "../../rpc/replica-endpoints.ts";
+import { isDecodable } from "../../storage/undecodable.ts";
 import { EncodedRecord } from "../../version/context.ts";
 import { kindOf, visibleLifetimes } from "../../version/kind.ts";
 import {
@@ -24,7 +25,7 @@ import {
   type RequestPlan,
 } from "../quorum/plan.ts";
 import { explainFailures, FAILURE_CAUSES } from "../quorum/quorum-failure.ts";
-import { readMerged, type ReadDeps } from "../quorum/read.ts";
+import { keyUndecodable, readMerged, type ReadDeps } from "../quorum/read.ts";
 import type { RequestError, BucketKey, ScannedRecord, PageResult, PageRequest } from "../types.ts";
 
 /**
@@ -196,9 +197,9 @@ class PageScan {
     return undefined;
   }
 
-  /** Returns undefined if no replica has the key, or if it is lost. */
+  /** Returns undefined if no replica has the key, or if it is lost or undecodable. */
   async #resolveRecord({ bucket, key, record }: MergedRow, plan: RequestPlan) {
-    if (record !== undefined) return new EncodedRecord(record);
+    if (record !== undefined && isDecodable(record)) return new EncodedRecord(record);
     this.#deps.observer.event({ kind: "scan_record_reread" });
     const timeLeftMs = plan.deadlineMs - this.#deps.clock.monotonicMs();
     // PR = R, because fallback nodes do not count here either.
@@ -206,7 +207,7 @@ class PageScan {
     if (isError(keyPlan)) return keyPlan;
     const read = await readMerged({ bucket, key }, keyPlan, this.#deps);
     if (read.kind !== "failed") return read.found;
-    if (read.code !== "key_lost") return read;
+    if (read.code !== "key_lost" && read !== keyUndecodable) return read;
     this.#unreadable.set(toLatin1(keyPlan.position), keyPlan.position);
     return undefined;
   }

@@ -246,7 +246,7 @@ export class MisplacedCleanup {
     const rows = droppableRows(page, owners, results);
     if (!(await this.#drop(rows, ring))) return undefined;
     const failed = owners.filter((owner) => !results.has(owner) || results.get(owner)!.unsent !== undefined);
-    return { rowsDropped: rows.length, failed };
+    return { rowsDropped: rows.filter(({ isUnreadable }) => !isUnreadable).length, failed };
   }
 
   /** Returns the result for each connected owner, omitting those that failed. */
@@ -430,7 +430,7 @@ export interface SendPageResult {
 
 /**
  * Returns the rows of a misplaced page that can be deleted: those that every owner has durably, and those
- * that are unreadable. Nothing is deleted until all owners have confirmed the page. W owners would suffice
+ * that are unreadable, of which the writer keeps the undecodable ones. Nothing is deleted until all owners have confirmed the page. W owners would suffice
  * for reads, but an acknowledged write must not end up on fewer disks than before.
  *
  * @param owners the partition's owners before and after the current change, which exclude this node

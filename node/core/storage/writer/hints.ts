@@ -5,7 +5,8 @@ import { type DeliveredHint, type HintRef, NO_OWNER } from "../../ports/node-sto
 import type { StoreResult, StoreError } from "../../ports/replica-store.ts";
 import type { Clock, Digester } from "../../ports/runtime.ts";
 import type { WriteCommand } from "../messages.ts";
-import { resolveHint, withOwners } from "../rows.ts";
+import { isHintMarker, isUndecodable, resolveHint, withOwners } from "../rows.ts";
+import { undecodableRow } from "../undecodable.ts";
 import { type Batch, STORED } from "./batch.ts";
 
 /** The writer's operations on hints.db other than storing records, and the size limit of that file. */
@@ -52,7 +53,9 @@ export class HintChanges {
       before = batch.hints.readVerified(hint.position, hash);
     }
     if (before === undefined) return STORED;
-    const { after, isLost } = repairHintRow(before, batch.data.read(hint.position), hint, hash);
+    const own = batch.data.read(hint.position);
+    if (isUndecodable(isHintMarker(before) ? own : before, hash)) return undecodableRow;
+    const { after, isLost } = repairHintRow(before, own, hint, hash);
     batch.hints.replace(before, after, true);
     if (!isLost) return STORED;
     const message = "the hint was corrupt and has been dropped for this owner";

@@ -1,14 +1,20 @@
 import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import { md5Digester as hash } from "../../../../../node/adapters/runtime.ts";
 import { PAGE_BYTES, salvageFiles, walPath } from "../../../../../node/adapters/sqlite/data-dir.ts";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
 import { salvageDatabase } from "../../../../../node/adapters/sqlite/salvage.ts";
+import { toHex } from "../../../../../node/core/codec/bytes.ts";
 import type { DatabaseName, StoreIdentity } from "../../../../../node/core/ports/database.ts";
+import { positionOf } from "../../../../../node/core/ring/ring.ts";
 import { verifyRows } from "../../../../../node/core/storage/reader/verify.ts";
-import { checkRow, lossMarker } from "../../../../../node/core/storage/rows.ts";
+import { checkRow, lossMarker, placeholder } from "../../../../../node/core/storage/rows.ts";
+import { encodeRecord } from "../../../../../node/core/version/codec.ts";
+import { toStoredName } from "../../../../../node/core/version/item-name.ts";
+import { emptyRecord } from "../../../../../node/core/version/record.ts";
 import { keyNamed, OWNER_A, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../../core/storage/store-harness.ts";
 import { findOffset, flipBit, listPages, type Page, zeroBlock } from "../../../../support/real/flip-bit.ts";
@@ -164,6 +170,47 @@ describe("salvageDatabase", () => {
     closeAll();
     await salvageDatabase(join(root, "work"), "data", () => undefined);
     expect(checkRow(open(salvageFiles(path).complete).read(position), hash).state).to.equal("lost");
+  });
+
+  it("copies undecodable records, lists their items, and keeps one beside another row of its key", async () => {
+    const name = toStoredName({ ...keyNamed("mail"), sort: Uint8Array.of(1) });
+    const item = encodeRecord(emptyRecord(name)).slice(0, -1);
+    const [unknownFormat, twin] = [Uint8Array.of(200, 1), Uint8Array.of(200, 2)];
+    const row = (position: Uint8Array, record: Uint8Array) => ({
+      ...placeholder(position),
+      record,
+      digest: hash.md5(record),
+    });
+    const [database, { position }, twinPosition] = [open(path), keyNamed("later"), keyNamed(LARGE).position];
+    database.begin();
+    database.write(row(positionOf(name, hash), item));
+    database.write(row(position, unknownFormat));
+    database.commit();
+    closeAll();
+    const raw = new Sqlite(path);
+    raw.exec("DROP INDEX record_position");
+    raw
+      .prepare(
+        "INSERT INTO record (position, digest, local_actor, tombstone, hint_for, record) VALUES (?, ?, x'', 0, '', ?)",
+      )
+      .run(twinPosition, hash.md5(twin), twin);
+    raw.close();
+
+    await salvageDatabase(join(root, "work"), "data", () => undefined);
+    const data = open(salvageFiles(path).complete);
+    const undecodable = data
+      .scan(undefined, 10_000)
+      .filter((each) => checkRow(each, hash).state === "undecodable");
+    expect(undecodable.map(({ record }) => toHex(record))).to.have.members(
+      [item, unknownFormat, twin].map(toHex),
+    );
+    expect(checkRow(data.read(twinPosition), hash).state).to.equal("partial");
+    const everything = [new Uint8Array(0), new Uint8Array(17).fill(255)] as const;
+    expect(
+      data.itemKeys({ from: everything[0], to: everything[1], isReverse: false }, 9).map(toHex),
+    ).to.deep.equal([toHex(name.key)]);
+    // A range read asks the owners about every nameless row near its collection.
+    expect(data.lossMarkers(...everything, 9).map(toHex)).to.include(toHex(position));
   });
 
   it("keeps the rest of a truncated file, and makes the node recover what it cannot list", async () => {

@@ -7,7 +7,7 @@ import type { PageRead } from "../../../../../node/core/ports/scan.ts";
 import { Throttle } from "../../../../../node/core/scheduling.ts";
 import { ThrottledPageStore, StoreClient } from "../../../../../node/core/storage/client.ts";
 import {
-  bulkResponseCodecs,
+  bulkMessageCodec,
   encodeGetsResponse,
   readerRequestCodec,
   type WriteCommand,
@@ -27,6 +27,7 @@ const batch = {
   rowsCounted: { data: undefined, hints: undefined },
   rowsDisplaced: { data: undefined, hints: undefined },
   dataRowsCorrupt: 0,
+  undecodable: [],
   hintRowsCorrupt: 0,
   validRows: [],
   partialRows: [],
@@ -101,7 +102,9 @@ class Harness {
 
   respond(reader: number, count: number): void {
     const reads = Array.from({ length: count }, () => ({ kind: "not_found" }) as const);
-    this.readers[reader]!.worker.post(encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads }));
+    this.readers[reader]!.worker.post(
+      encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, undecodable: [], reads }),
+    );
     this.readers[reader]!.main.deliver();
   }
 
@@ -264,7 +267,7 @@ describe("StoreClient", () => {
     expect(harness.client.pending).to.equal(2);
     const corruptHints = [{ position: new Uint8Array(16), database: "hints" }] as const;
     const response = { kind: "read", hints: [], corruptHints, next: undefined } as const;
-    harness.readers[1]!.worker.post(encode(bulkResponseCodecs.hints, response));
+    harness.readers[1]!.worker.post(encode(bulkMessageCodec("hints"), { response, undecodable: [] }));
     harness.readers[1]!.main.deliver();
     harness.respond(0, 1);
     expect([await hintRead, await read]).to.deep.equal([response, { kind: "not_found" }]);

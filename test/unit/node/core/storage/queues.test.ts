@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { decode, encode } from "../../../../../node/core/codec/codec.ts";
 import {
-  bulkResponseCodecs,
+  bulkMessageCodec,
   encodeGetsResponse,
   readerRequestCodec,
 } from "../../../../../node/core/storage/messages.ts";
@@ -85,8 +85,17 @@ class Harness {
     const isTree = decode(readerRequestCodec, message!).kind === "records";
     const corrupt = [new Uint8Array(16), new Uint8Array(16)];
     const records = { kind: "read", rows: [], positionsRead: 2, corrupt } as const;
-    const gets = { dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ kind: "not_found" }] } as const;
-    worker.post(isTree ? encode(bulkResponseCodecs.records, records) : encodeGetsResponse(gets));
+    const gets = {
+      dataRowsCorrupt: 0,
+      hintRowsCorrupt: 0,
+      undecodable: [],
+      reads: [{ kind: "not_found" }],
+    } as const;
+    worker.post(
+      isTree
+        ? encode(bulkMessageCodec("records"), { response: records, undecodable: [] })
+        : encodeGetsResponse(gets),
+    );
     main.deliver();
     this.tick();
   }
@@ -205,7 +214,12 @@ describe("ReadQueue", () => {
     const reader = harness.readers[0]!;
     const respondToFirst = (): void => {
       reader.worker.post(
-        encodeGetsResponse({ dataRowsCorrupt: 0, hintRowsCorrupt: 0, reads: [{ kind: "not_found" }] }),
+        encodeGetsResponse({
+          dataRowsCorrupt: 0,
+          hintRowsCorrupt: 0,
+          undecodable: [],
+          reads: [{ kind: "not_found" }],
+        }),
       );
       reader.main.deliver();
       harness.tick();
