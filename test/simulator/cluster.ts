@@ -13,7 +13,7 @@ import {
 } from "../../node/core/ring/ring.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings, type NodeSettings } from "../../node/core/settings.ts";
-import { isLossMarker } from "../../node/core/storage/rows.ts";
+import { isLossMarker, isPlaceholder } from "../../node/core/storage/rows.ts";
 import type { VisibleSibling } from "../../node/core/version/kind.ts";
 import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
 import { abandonWrites, observeAdmission } from "./checkers/admission.ts";
@@ -40,6 +40,7 @@ import { DataLossChecker } from "./checkers/data-loss.ts";
 import { RingChangeChecker } from "./checkers/ring-changes.ts";
 import { RingChecker } from "./checkers/rings.ts";
 import { TombstoneGcChecker } from "./checkers/tombstone-gc.ts";
+import { UndecodableRowChecker } from "./checkers/undecodable-rows.ts";
 import { decodeValidRecord } from "./checkers/valid-record.ts";
 import { Verdicts } from "./checkers/verdicts.ts";
 import { Combinations } from "./combinations.ts";
@@ -148,6 +149,8 @@ export class Cluster {
   readonly ringChanges: RingChangeChecker;
   /** By row key, the virtual times at which a sweep or tombstone GC has removed the row from some disk. */
   readonly collectedMs = new Map<string, number[]>();
+  /** The checker of each node's current process. */
+  readonly #undecodableRows = new Map<NodeId, UndecodableRowChecker>();
   readonly #droppedRows = new DroppedRowChecker({
     host: (node) => this.host(node),
     hasLostData: (node) => this.#lastDataLossMs.has(node),
@@ -514,9 +517,10 @@ export class Cluster {
       hooks: {
         onWrite: (row, replaced) => {
           if (this.isDestroyed(id)) return;
+          this.#undecodableRows.get(id)?.onChange(replaced, row);
           // A corrupt hint may be written back for its remaining owners.
           const record = decodeValidRecord(row);
-          if (record === undefined && row.hintFor.length === 0 && !isLossMarker(row))
+          if (record === undefined && row.hintFor.length === 0 && !isLossMarker(row) && !isPlaceholder(row))
             this.reportViolation(
               "invalid_record",
               `${id.slice(-2)} wrote a replica that cannot be read back`,
@@ -531,6 +535,7 @@ export class Cluster {
             this.reportViolation("row_regressed", `${id.slice(-2)} ${regression}`);
           markLimits(record, marks);
         },
+        onRemove: (row) => this.isDestroyed(id) || this.#undecodableRows.get(id)?.onChange(row, undefined),
         onSwap: (row, replaced) => {
           marks.hit("record swapped");
           const problem = checkSwap(decodeValidRecord(replaced), decodeValidRecord(row));
@@ -612,6 +617,12 @@ export class Cluster {
       this.reportViolation("promise_broken", `${ports.self.slice(-2)} ${detail}`),
     );
     this.cachedDigests.set(ports.self, digests);
+    this.#undecodableRows.set(
+      ports.self,
+      new UndecodableRowChecker(ports, (detail) =>
+        this.reportViolation("undecodable_row_destroyed", `${ports.self.slice(-2)} ${detail}`),
+      ),
+    );
     if (this.scenario.settings.maxRequests !== undefined) {
       observeAdmission(node, this.marks);
       abandonWrites(node, (detail) => this.reportViolation("abandoned_write_applied", detail));
@@ -675,6 +686,8 @@ export class Cluster {
     this.expiry.poll();
     this.cachedDigests.get(id)?.onEvent(event);
     markEvent(event, this.marks, this.scenario);
+    if (event.kind === "row_undecodable")
+      void this.#undecodableRows.get(id)!.respond(this.random.fork("quarantine", id, event.position));
     if (event.kind === "rows_expired") this.combinations.record("expiry_sweep");
     if (event.kind === "tombstone_gc_round_finished" && event.collected > 0)
       this.combinations.record("tombstone_gc");

@@ -83,6 +83,7 @@ export const REQUIRED_MARKS = [
   "lost key acknowledged",
   "key repaired from its last copies",
   "corrupt row detected",
+  "undecodable row reported",
   "row lost",
   "database lost",
   "only hints lost",

@@ -66,6 +66,7 @@ const MARK_HANDLERS: MarkHandlers = {
   recovery_finished: () => "data loss recovery finished",
   rows_prefilled: ({ rows }) => rows > 0 && "rows prefilled",
   row_corrupt: () => "corrupt row detected",
+  row_undecodable: () => "undecodable row reported",
   rows_expired: () => "expired rows purged",
   batch_committed: ({ writes }) => writes > 1 && "two writes in one commit",
   anti_entropy_exchange_finished: ({ result, recordsPulled, recordsPushed }) => [

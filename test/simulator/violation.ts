@@ -174,6 +174,8 @@ export type ViolationKind =
   | "row_regressed"
   /** I20: a replica swapped a record although merging it would have had another effect. */
   | "wrong_swap"
+  /** I29: a node changed or removed an undecodable row that no administrator has had saved. */
+  | "undecodable_row_destroyed"
   /** A node forwarded a write that had been forwarded to it. */
   | "forwarded_twice"
   /** A node marked a peer down based on time during which the node itself was paused. */

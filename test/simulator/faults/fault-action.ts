@@ -71,7 +71,7 @@ export type FaultAction =
       readonly node: NodeId;
       readonly database: Database;
       readonly choice: number;
-      /** Whether a corrupt row matches its digest, as after a bug in the writer. */
+      /** Makes the row undecodable instead: it matches its digest, as if another version had written it. */
       readonly isUndecodable?: boolean;
     }
   | { readonly kind: "corrupt_leaf" | "corrupt_root"; readonly node: NodeId; readonly choice: number }

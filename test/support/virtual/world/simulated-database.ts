@@ -31,6 +31,7 @@ import type { SimulatedThread } from "./simulated-thread.ts";
 export interface DatabaseHooks {
   /** Called before a row is added to a transaction, which may never commit. */
   onWrite(row: StoredRow, replaced: StoredRow | undefined): void;
+  onRemove?(row: StoredRow | undefined): void;
   /** Called before `onWrite` if the writer has not read `replaced`. */
   onSwap?(row: StoredRow, replaced: StoredRow): void;
   /** Called when a commit that will take `durationMs` starts, so that a crash can be injected during it. */
@@ -158,6 +159,7 @@ export class SimulatedDatabase implements Database {
 
   remove(position: Uint8Array): void {
     invariant(this.#open !== undefined, "remove without a transaction");
+    this.#hooks.onRemove?.(this.#find(toRowKey(position)));
     this.#open.rows.set(toRowKey(position), undefined);
   }
 
