@@ -176,6 +176,8 @@ const COMMANDS = {
     "acknowledge-loss": async () => (await import("./commands/ring-forget.ts")).addAcknowledgeLossCommand,
     "accept-stale-data": async () =>
       (await import("./commands/accept-stale-data.ts")).addAcceptStaleDataCommand,
+    "quarantine-records": async () =>
+      (await import("./commands/quarantine-records.ts")).addQuarantineRecordsCommand,
   },
   "Running nodes:": {
     local: async () => (await import("./commands/local.ts")).addLocalCommand,

@@ -5,6 +5,7 @@ import { writeIdentity } from "./adapters/node-identity.ts";
 import type { PeerTransport } from "./adapters/peers/transport.ts";
 import type { KeyedHash, ScopedTimers } from "./adapters/runtime.ts";
 import type { ClusterSecret } from "./adapters/secret.ts";
+import { quarantineRecord, recordQuarantineName } from "./adapters/sqlite/data-dir.ts";
 import type { Storage } from "./adapters/sqlite/threads.ts";
 import type { Volume } from "./adapters/volume.ts";
 import type { NodeConfig } from "./config/config.ts";
@@ -64,6 +65,7 @@ export function createRingAdmin({
 
 function storageStatus(storage: Storage, volume: Volume): AdminStatus["storage"] {
   const { dataRows, dataBytes, dataWalBytes, reusableBytes, freeBytes, quarantined } = storage.stats();
+  const undecodableRecords = storage.store.undecodableRows();
   return {
     keys: dataRows,
     bytes: dataBytes + dataWalBytes,
@@ -73,6 +75,7 @@ function storageStatus(storage: Storage, volume: Volume): AdminStatus["storage"]
     // A corrupt database is reported instead of the failed commits that it causes.
     error: describeMissing(storage.missingFiles()) || volume.describeCorruption() || storage.recentFailure(),
     quarantined: quarantined.directories,
+    ...(undecodableRecords > 0 && { undecodableRecords }),
   };
 }
 
@@ -186,6 +189,20 @@ export function createNodeAdmin(
     antiEntropy: node.antiEntropy,
     staleData: node.recovery.staleData,
     quotas: node.quotas,
+    store: storage.store,
+    openQuarantine: () => {
+      const directory = recordQuarantineName(Date.now());
+      return async (name, record) => {
+        const file = `${directory}/${name}`;
+        await quarantineRecord(dataDir, file, record);
+        log({
+          level: "warn",
+          event: "record_quarantined",
+          message: `saved an undecodable record as ${file}`,
+        });
+        return file;
+      };
+    },
     timeoutScale: settings.timeoutScale,
     rows: () => storage.stats().dataRows + storage.stats().hintRows,
     dial: (address) => transport.dialOnce(address),

@@ -447,6 +447,13 @@ export const AdminStatus = Type.Object(
         quarantined: Type.Array(Type.String(), {
           description: "Subdirectories of the data directory that hold quarantined files, oldest first.",
         }),
+        undecodableRecords: Type.Optional(
+          Type.Integer({
+            description:
+              "How many records that match their checksum, but cannot be decoded, the node has found since it " +
+              "started, up to 4,096. Absent if none.",
+          }),
+        ),
       },
       { description: "This node's own data and the volume that stores it." },
     ),
@@ -624,6 +631,24 @@ export const AcceptStaleDataResult = Type.Object(
   { title: "AcceptStaleDataResult" },
 );
 export type AcceptStaleDataResult = Infer<typeof AcceptStaleDataResult>;
+
+export const QuarantinedRecords = Type.Object(
+  {
+    records: Type.Array(
+      Type.Object({
+        file: Type.String({ description: "The copy of the record, relative to the data directory." }),
+        key: Type.Optional(
+          Type.String({
+            description:
+              "`{bucket}/{key}` or `{bucket}/{key}/{sort}`, percent-encoded. Absent if it is unreadable.",
+          }),
+        ),
+      }),
+    ),
+  },
+  { title: "QuarantinedRecords" },
+);
+export type QuarantinedRecords = Infer<typeof QuarantinedRecords>;
 
 export const AdoptedIdentity = Type.Object(
   { id: Type.With(nodeId, { description: "UUID of the member whose volume was lost." }) },

@@ -95,6 +95,9 @@ export const NodeReport = Type.Object(
     quarantined: Type.Array(Type.String(), {
       description: "The latest 3 subdirectories of the data directory that hold quarantined files.",
     }),
+    undecodableRecords: Type.Optional(
+      Type.Integer({ description: "`storage.undecodableRecords` of the node's status." }),
+    ),
     aclError: Type.String({ description: "Why the node denies all clients. Empty if its ACL is usable." }),
     certificateError: Type.Optional(
       Type.String({ description: "Why the node rejected a renewed certificate." }),

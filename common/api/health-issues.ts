@@ -14,6 +14,7 @@ export const ISSUE_SEVERITIES = {
   data_lost: "degraded",
   disk_full: "degraded",
   storage_failing: "degraded",
+  records_undecodable: "degraded",
   data_recovering: "degraded",
   stale_data: "degraded",
   acl_unavailable: "degraded",

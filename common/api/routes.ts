@@ -209,6 +209,17 @@ export const ROUTES = {
       "The node serves its data although its tombstone GC epoch is behind, so deleted keys can reappear. " +
       "The request also succeeds if the data is not stale.",
   },
+  quarantineRecords: {
+    method: "POST",
+    path: "undecodable-records/quarantine",
+    role: "administrator",
+    response: "QuarantinedRecords",
+    summary: "Move the records that this node cannot decode into files",
+    description:
+      "The node then repairs their keys from the other owners, or reports them as lost. The request also " +
+      "succeeds if it has found no such record.",
+    errors: { 503: "`storage_failed`: a file or the database could not be written. Retry." },
+  },
   adoptIdentity: {
     method: "POST",
     path: "identity",

@@ -132,6 +132,7 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
   await post("/admin/v1/anti-entropy", 200);
   await post("/admin/v1/anti-entropy/all", 200);
   await post("/admin/v1/stale-data/accept", 200);
+  await post("/admin/v1/undecodable-records/quarantine", 200);
   const { id } = members.find(({ self }) => !self)!;
   await post("/admin/v1/identity", 409, { id });
   await post("/admin/v1/peers/dial", 200, { addresses: [] });

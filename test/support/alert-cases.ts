@@ -162,6 +162,7 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
   cluster_overloaded: persistentIssue("cluster_overloaded"),
   node_slow: persistentIssue("node_slow"),
   storage_failing: persistentIssue("storage_failing"),
+  records_undecodable: persistentIssue("records_undecodable"),
   data_quarantined: persistentIssue("data_quarantined"),
   data_recovering: persistentIssue("data_recovering"),
   gc_clock_conflict: {

@@ -144,13 +144,20 @@ groups:
         annotations:
           runbook: docs/how-to/troubleshooting.md#storage_failing
           summary: "{{ $labels.node }} cannot salvage a corrupt database or write to its disk."
+      - alert: DynamoKVRecordsUndecodable
+        expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="records_undecodable"})
+        for: 10m
+        labels: { code: records_undecodable, severity: warning }
+        annotations:
+          runbook: docs/how-to/troubleshooting.md#records_undecodable
+          summary: "{{ $labels.node }} has records that its version cannot decode."
       - alert: DynamoKVDataQuarantined
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="data_quarantined"})
         for: 10m
         labels: { code: data_quarantined, severity: warning }
         annotations:
           runbook: docs/how-to/troubleshooting.md#data_quarantined
-          summary: "{{ $labels.node }} has quarantined corrupt or stale files."
+          summary: "{{ $labels.node }} has quarantined files."
       - alert: DynamoKVDataRecovering
         expr: max by (namespace, cluster, node) (dynamokv_health_issue{code="data_recovering"})
         for: 1h

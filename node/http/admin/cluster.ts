@@ -334,6 +334,7 @@ export function buildSelfReport(status: AdminStatus, history: AdminHistory): Sel
       peersAhead: recovery.peersAhead.slice(0, MAX_PEERS_AHEAD),
       storageError: storage.error.slice(0, MAX_ERROR_LENGTH),
       quarantined: storage.quarantined.slice(-MAX_QUARANTINED),
+      ...(storage.undecodableRecords !== undefined && { undecodableRecords: storage.undecodableRecords }),
       aclError: access.error,
       ...(certificateError !== undefined && { certificateError }),
       trends: computeTrends(history),

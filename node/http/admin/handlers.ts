@@ -55,6 +55,7 @@ export function createHandlers(
       admin.repair(timeoutMs, () => !response.closed && !response.req.socket.readableEnded),
     startAntiEntropy: async () => ({ nodes: await cluster.startAntiEntropy() }),
     acceptStaleData: () => admin.acceptStaleData(),
+    quarantineRecords: () => admin.quarantineRecords(),
     adoptIdentity: ({ id }) => admin.adoptIdentity(parseNodeId(id)),
     dialPeers: ({ addresses }) => {
       for (const [index, address] of addresses.entries())

@@ -52,6 +52,7 @@ describe("dynamokv", () => {
         "ring",
         "repair",
         "accept-stale-data",
+        "quarantine-records",
         "node",
         "operator",
         "local",

@@ -169,6 +169,10 @@ export class ScriptedAdmin implements Pick<NodeAdmin, keyof NodeAdmin>, Pick<Nod
     return { accepted: true };
   }
 
+  async quarantineRecords(): Promise<ResultOf<"quarantineRecords">> {
+    return { records: [] };
+  }
+
   adoptIdentity(id: NodeId): ResultOf<"adoptIdentity"> {
     this.adopted.push(id);
     return this.adoptionResult ?? { id };
