@@ -133,13 +133,13 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
   }
 
   /** Reads all buckets, as a backup does. */
-  async function scan(via = client.owners[0]): Promise<{ keys: number; unreadable: number }> {
+  async function scan(via = client.owners[0], r?: number): Promise<{ keys: number; unreadable: number }> {
     const request = { bucket: undefined, prefix: NONE, limit: 10, projection: "records" } as const;
     const found = { keys: 0, unreadable: 0 };
     let after: Uint8Array | undefined;
     do {
       const page = await cluster.run(
-        execute(via.core, { op: "scan", ...request, options: noOptions, after }),
+        execute(via.core, { op: "scan", ...request, options: { ...noOptions, r }, after }),
       );
       if (page.kind === "failed") throw new Error(page.message);
       found.keys += page.records.length;
@@ -180,10 +180,10 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
   for (const [name, damage] of Object.entries(DAMAGE))
     describe(`because it ${name},`, () => {
       it("stays on one owner while the others serve the key, until it is quarantined", async () => {
-        // A scrub that met the row during its repair would count it as corrupt.
-        await start({ settings: { scrubIntervalMs: 86_400_000 } });
+        await start();
         const [holder] = client.owners;
         await plant([holder], damage);
+        expect(await get(holder).catch(String)).to.equal("1");
         for (const via of client.owners) {
           expect(await client.write({ text: via.id }, via)).to.equal("ok");
           expect(await get(via)).to.equal(via.id);
@@ -191,10 +191,12 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
           expect(await scan(via)).to.deep.equal({ keys: 1, unreadable: 0 });
         }
         expect(await follow()).to.deep.equal({ keys: 1, unreadable: 0 });
+        // A backup takes this for the sign to ask fewer owners, and so gets the key.
+        expect(await scan(holder, 3).catch(String)).to.include("read quorum not reached");
         expect(await client.write({ text: "2", options: { ...noOptions, w: 3 } })).to.equal(
           "quorum_unreachable",
         );
-        expect(await get(holder, { options: { ...noOptions, r: 3 } })).to.include("cannot be decoded");
+        expect(await get(holder, { options: { ...noOptions, r: 3 } })).to.include("cannot decode it");
         await expectKept();
 
         expect(await quarantine(holder)).to.deep.equal([planted[0]!.record]);
@@ -204,7 +206,6 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
         expect(cluster.nodes.map(({ store }) => store.rows().hints + store.undecodableRows())).to.deep.equal([
           0, 0, 0,
         ]);
-        expect(holder.eventsOf("row_corrupt")).to.deep.equal([]);
       });
 
       it("is refused as a replica, a swap, a hint and a proposal, and the next record is stored", async () => {
@@ -389,6 +390,7 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
     const repaired = rowOf(holder);
     await cluster.run(late);
     expect(rowOf(holder)).to.equal(repaired);
+    expect(holder.eventsOf("row_corrupt")).to.deep.equal([]);
     expect(await client.values()).to.deep.equal(["1"]);
   });
 
@@ -431,7 +433,7 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
         );
         expect(await get()).to.equal("1");
         expect(await get(client.owners[0], { options: { ...noOptions, r: 3 } })).to.include(
-          "cannot be decoded",
+          "cannot decode it",
         );
         expect(await client.write({ text: "2", precondition: { kind: "present" } })).to.equal("ok");
         expect(await follow()).to.deep.equal({ keys: 1, unreadable: 0 });
