@@ -5,7 +5,7 @@ import { writeIdentity } from "./adapters/node-identity.ts";
 import type { PeerTransport } from "./adapters/peers/transport.ts";
 import type { KeyedHash, ScopedTimers } from "./adapters/runtime.ts";
 import type { ClusterSecret } from "./adapters/secret.ts";
-import { quarantineRecord, recordQuarantineName } from "./adapters/sqlite/data-dir.ts";
+import { quarantineRecords } from "./adapters/sqlite/record-quarantine.ts";
 import type { Storage } from "./adapters/sqlite/threads.ts";
 import type { Volume } from "./adapters/volume.ts";
 import type { NodeConfig } from "./config/config.ts";
@@ -189,20 +189,7 @@ export function createNodeAdmin(
     antiEntropy: node.antiEntropy,
     staleData: node.recovery.staleData,
     quotas: node.quotas,
-    store: storage.store,
-    openQuarantine: () => {
-      const directory = recordQuarantineName(Date.now());
-      return async (name, record) => {
-        const file = `${directory}/${name}`;
-        await quarantineRecord(dataDir, file, record);
-        log({
-          level: "warn",
-          event: "record_quarantined",
-          message: `saved an undecodable record as ${file}`,
-        });
-        return file;
-      };
-    },
+    quarantineRecords: () => quarantineRecords(storage.store, dataDir, log),
     timeoutScale: settings.timeoutScale,
     rows: () => storage.stats().dataRows + storage.stats().hintRows,
     dial: (address) => transport.dialOnce(address),

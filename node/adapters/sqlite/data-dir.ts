@@ -8,8 +8,8 @@ import {
   renameSync,
   truncateSync,
 } from "node:fs";
-import { mkdir, readdir, stat, writeFile } from "node:fs/promises";
-import { basename, dirname, join } from "node:path";
+import { readdir, stat } from "node:fs/promises";
+import { basename, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { NODE_IDENTITY_FILE } from "../../../common/node-identity.ts";
 import { DatabaseError, type VolumePart } from "../../core/ports/database.ts";
@@ -185,21 +185,8 @@ export function quarantineFiles(
   return directory;
 }
 
-/** The name of the subdirectory for the undecodable records that are quarantined at this time. */
-export function recordQuarantineName(nowMs: number): string {
-  return `${quarantineName(nowMs)}-undecodable`;
-}
-
-/** Durably writes a record to `file`, which is in a subdirectory of `dataDir`. Rejects with a file system error. */
-export async function quarantineRecord(dataDir: string, file: string, record: Uint8Array): Promise<void> {
-  const directory = join(dataDir, dirname(file));
-  await mkdir(directory, { recursive: true });
-  await writeFile(join(dataDir, file), record, { flush: true });
-  for (const path of [directory, dataDir]) syncDirectory(path);
-}
-
 /** The names sort by time. */
-function quarantineName(timeMs: number): string {
+export function quarantineName(timeMs: number): string {
   return QUARANTINE_PREFIX + new Date(timeMs).toISOString().replaceAll(":", "-");
 }
 

@@ -5,7 +5,6 @@ import type {
   QuarantinedRecords,
 } from "../../../common/api/admin.ts";
 import type { AdminRepair } from "../../../common/api/replicas.ts";
-import { percentEncode, toHex, tryDecode } from "../../core/codec/bytes.ts";
 import type { Quotas } from "../../core/coordinator/quotas.ts";
 import { coreError } from "../../core/errors.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
@@ -13,9 +12,6 @@ import type { PeerDirectory } from "../../core/ports/transport.ts";
 import type { RingManager } from "../../core/reconfig/ring-manager.ts";
 import type { AntiEntropy } from "../../core/repair/anti-entropy/scheduler.ts";
 import type { Recovery } from "../../core/repair/recovery/recovery.ts";
-import type { StoreClient } from "../../core/storage/client.ts";
-import { decodeRecordKey } from "../../core/storage/rows.ts";
-import { toClientName } from "../../core/version/item-name.ts";
 import type { AdminError } from "./bodies.ts";
 import {
   describeRepair,
@@ -34,11 +30,9 @@ interface AdminDeps extends PeerSources {
   readonly antiEntropy: Pick<AntiEntropy, "compareNow">;
   readonly staleData: Pick<Recovery["staleData"], "acceptStaleData">;
   readonly quotas: Pick<Quotas, "status">;
-  readonly store: Pick<StoreClient, "quarantineUndecodable">;
-  /** Returns a function that durably saves a record under a name in a new quarantine, and resolves to its path. */
-  readonly openQuarantine: () => (name: string, record: Uint8Array) => Promise<string>;
   /** The number of rows in the data and hint databases. */
   readonly rows: () => number;
+  readonly quarantineRecords: () => Promise<QuarantinedRecords | AdminError<"storage_failed">>;
   /** Persists the ID and restarts the node with it. */
   readonly adopt: (id: NodeId) => void;
   readonly dial: (address: string) => boolean;
@@ -129,23 +123,9 @@ export class NodeAdmin {
     return coreError("storage_failed", "failed to persist the GC epoch: check the disk, then retry");
   }
 
-  /** Moves the undecodable records that the node has found into files (see node/core/storage/undecodable.ts). */
-  async quarantineRecords(): Promise<QuarantinedRecords | AdminError<"storage_failed">> {
-    const save = this.#deps.openQuarantine();
-    const records: QuarantinedRecords["records"][number][] = [];
-    const result = await this.#deps.store
-      .quarantineUndecodable(async ({ database, position, record }) => {
-        const file = await save(`${database}-${toHex(position)}`, record);
-        const key = describeKey(record);
-        records.push({ file, ...(key !== undefined && { key }) });
-      })
-      .catch((error: NodeJS.ErrnoException) => {
-        if (error.syscall === undefined) throw error;
-        return coreError("storage_failed", error.message);
-      });
-    if (result.kind === "ok") return { records };
-    const message = `could not quarantine all records: ${result.message}. Each is still in the database or in a file, so retry`;
-    return coreError("storage_failed", message);
+  /** Moves the undecodable records that the node has found into files. */
+  quarantineRecords(): Promise<QuarantinedRecords | AdminError<"storage_failed">> {
+    return this.#deps.quarantineRecords();
   }
 
   /** Adopts the ID of a member whose volume was lost. The node then restarts itself under that ID. */
@@ -161,12 +141,6 @@ export class NodeAdmin {
   dialPeer(address: string): boolean {
     return this.#deps.dial(address);
   }
-}
-
-/** The key of a record as it appears in a URL, or undefined if not even that can be decoded. */
-function describeKey(record: Uint8Array): string | undefined {
-  const name = tryDecode(() => toClientName(decodeRecordKey(record)));
-  return name && [name.bucket, name.key, ...(name.sort ? [name.sort] : [])].map(percentEncode).join("/");
 }
 
 export interface AdoptionState {

@@ -306,7 +306,7 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
     const [[, , owner], [fallback]] = [client.owners, client.fallbacks];
     owner.crash();
     await cluster.advance(5_000);
-    const others = [..."abcdefgh"].map((key) => new KeyClient(cluster, "carts", key));
+    const others = "abcdefgh".split("").map((key) => new KeyClient(cluster, "carts", key));
     for (const each of [client, ...others]) expect(await each.write({ text: "2" }, fallback)).to.equal("ok");
     expect(fallback!.store.hintCount(owner.id)).to.be.above(1);
     await plant([fallback!], cutShort, "hints");
