@@ -137,6 +137,11 @@ export function placeholder(position: Uint8Array): StoredRow {
   return { position, digest: position, record: UNREADABLE_RECORD, localActor: EMPTY, hintFor: [] };
 }
 
+/** Whether the node has written this placeholder itself, so that finding it is no sign of new damage. */
+export function isOwnPlaceholder(row: StoredRow): boolean {
+  return isPlaceholder(row) && compareBytes(row.digest, row.position) === 0;
+}
+
 /** Whether a row has no readable bucket and key: a loss marker, a placeholder or a record in an unknown format. */
 export function isNameless({ record }: Pick<StoredRow, "record">): boolean {
   return record.length > 0 && tryDecode(() => decodeRecordKey(record)) === undefined;

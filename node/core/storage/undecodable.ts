@@ -74,6 +74,8 @@ const MAX_LISTED_ROWS = 4_096;
 export class UndecodableRows {
   readonly #observer: Observer;
   readonly #rows = new Map<string, RowAddress>();
+  /** The positions, in hex, of the quarantined replicas that are being repaired. */
+  readonly #repairing = new Set<string>();
 
   constructor(observer: Observer) {
     this.#observer = observer;
@@ -98,6 +100,19 @@ export class UndecodableRows {
 
   delete(address: RowAddress): void {
     this.#rows.delete(idOf(address));
+  }
+
+  /** Whether the replica is a placeholder or partial because it was quarantined, which says nothing about the disk. */
+  isRepairing(position: Uint8Array): boolean {
+    return this.#repairing.has(toHex(position));
+  }
+
+  repairStarted(position: Uint8Array): void {
+    if (this.#repairing.size < MAX_LISTED_ROWS) this.#repairing.add(toHex(position));
+  }
+
+  repairFinished(position: Uint8Array): void {
+    this.#repairing.delete(toHex(position));
   }
 }
 

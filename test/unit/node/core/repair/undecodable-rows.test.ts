@@ -183,7 +183,6 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
         await start();
         const [holder] = client.owners;
         await plant([holder], damage);
-        expect(await get(holder).catch(String)).to.equal("1");
         for (const via of client.owners) {
           expect(await client.write({ text: via.id }, via)).to.equal("ok");
           expect(await get(via)).to.equal(via.id);
@@ -202,6 +201,7 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
         expect(await quarantine(holder)).to.deep.equal([planted[0]!.record]);
         await cluster.advance(15_000);
         expect(await client.values()).to.deep.equal(["2"]);
+        expect(holder.eventsOf("row_corrupt")).to.deep.equal([]);
         expect(rowOf(holder)!.digest).to.deep.equal(rowOf(client.owners[1])!.digest);
         expect(cluster.nodes.map(({ store }) => store.rows().hints + store.undecodableRows())).to.deep.equal([
           0, 0, 0,
@@ -230,6 +230,12 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
         expect(await client.write({ text: "2", options: { ...noOptions, w: 3 } })).to.equal("ok");
       });
     });
+
+  it("is served to no client", async () => {
+    await start();
+    await plant([client.owners[0]]);
+    for (const via of client.owners) expect(await get(via).catch(String)).to.equal("1");
+  });
 
   for (const [bucket, change] of [
     ["carts", { text: '{"a":2}', precondition: { kind: "present" } }],
@@ -390,7 +396,6 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
     const repaired = rowOf(holder);
     await cluster.run(late);
     expect(rowOf(holder)).to.equal(repaired);
-    expect(holder.eventsOf("row_corrupt")).to.deep.equal([]);
     expect(await client.values()).to.deep.equal(["1"]);
   });
 
