@@ -41,17 +41,13 @@ export class KubeClient {
     return this.#api.json<T>({ method: "GET", path: objectPath(resource, name) });
   }
 
-  /**
-   * Lists up to 500 objects that match the label and field selectors. An empty namespace means all
-   * namespaces.
-   */
+  /** Lists all objects that match the label and field selectors. An empty namespace means all namespaces. */
   async list<T extends KubernetesObject>(
     resource: ResourceKind,
     { namespace = "", labels = "", fields = "" },
   ): Promise<readonly T[]> {
-    const query = new URLSearchParams({ labelSelector: labels, fieldSelector: fields, limit: "500" });
-    const path = `${collectionPath(resource, namespace)}?${query.toString()}`;
-    return (await this.#api.json<{ items: readonly T[] }>({ method: "GET", path })).items;
+    const selectors = { labelSelector: labels, fieldSelector: fields };
+    return (await listAll<T>(this.#api, collectionPath(resource, namespace), selectors)).items;
   }
 
   /** A dry run only validates the object. */
@@ -128,6 +124,35 @@ export class KubeClient {
       throw error;
     }
   }
+}
+
+const PAGE_SIZE = 500;
+/** Ends a list from a server that never stops sending a `continue` token. */
+const MAX_PAGES = 2_000;
+
+interface ListPage<T> {
+  readonly metadata: { readonly resourceVersion: string; readonly continue?: string };
+  readonly items: readonly T[];
+}
+
+/**
+ * Reads every page of a collection. Only the absence of a `continue` token ends a list, because a page can be empty if
+ * a selector matches none of its objects. Rejects with ApiError, and never resolves with a part of the list.
+ */
+export async function listAll<T>(
+  api: ApiConnection,
+  collection: string,
+  selectors: Readonly<Record<string, string>>,
+): Promise<{ readonly items: readonly T[]; readonly resourceVersion: string }> {
+  const items: T[] = [];
+  const query = new URLSearchParams({ ...selectors, limit: String(PAGE_SIZE) });
+  for (let pages = 0; pages < MAX_PAGES; pages++) {
+    const page = await api.json<ListPage<T>>({ method: "GET", path: `${collection}?${query.toString()}` });
+    for (const item of page.items) items.push(item);
+    if (!page.metadata.continue) return { items, resourceVersion: page.metadata.resourceVersion };
+    query.set("continue", page.metadata.continue);
+  }
+  throw new ApiError(`GET ${collection}: the list did not end after ${MAX_PAGES} pages`, { status: 0 });
 }
 
 function nameOf({ metadata }: KubernetesObject): ObjectName {

@@ -18,7 +18,7 @@ import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import type { DynamoUser } from "../api/v1beta1/user.ts";
 import type { Clock } from "../clock.ts";
 import { type ApiConnection, ApiError } from "./api-connection.ts";
-import { collectionPath, type ResourceKind, RESOURCES } from "./client.ts";
+import { collectionPath, listAll, type ResourceKind, RESOURCES } from "./client.ts";
 
 /**
  * Informers: local caches of Kubernetes objects, kept in sync by an initial list followed by a watch.
@@ -40,7 +40,6 @@ export interface InformerOptions {
   readonly clock: Clock;
 }
 
-const PAGE_SIZE = 500;
 /**
  * The API server closes a watch after this time. A stream that is idle for 30 seconds longer is considered
  * dead.
@@ -49,6 +48,8 @@ const WATCH_SECONDS = 290;
 const WATCH_IDLE_TIMEOUT_MS = (WATCH_SECONDS + 30) * 1_000;
 const MIN_BACKOFF_MS = 500;
 const MAX_BACKOFF_MS = 30_000;
+/** A watch that lasts this long resets the backoff. */
+const LASTING_WATCH_MS = 60_000;
 
 interface WatchEvent {
   readonly type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK" | "ERROR";
@@ -143,28 +144,31 @@ class NamespaceWatch<T extends KubernetesObject> {
     return this.#options.clock.monotonicMs() - this.#lastContactMs;
   }
 
+  /** Backs off however a watch ends, because a server or a proxy can also end every watch at once without an error. */
   async #run(): Promise<void> {
-    let failures = 0;
+    const { clock } = this.#options;
+    let attempts = 0;
     while (!this.#stopped) {
+      const startedMs = clock.monotonicMs();
       try {
         if (this.#version === undefined) await this.#listAll();
         await this.#watch();
-        failures = 0;
       } catch (error) {
-        if (this.#stopped) return;
-        if (error instanceof ApiError && error.status === 410) {
-          this.#version = undefined;
-          continue;
-        }
-        failures += 1;
-        const reason = error instanceof Error ? error.message : String(error);
-        if (error instanceof ApiError && [403, 404].includes(error.status)) this.#recordListError(reason);
-        this.#options.onError(
-          `watch of ${this.#options.resource.plural} failed and will be retried: ${reason}`,
-        );
-        await this.#backOff(failures);
+        if (!this.#stopped) this.#handleFailure(error);
       }
+      attempts = clock.monotonicMs() - startedMs < LASTING_WATCH_MS ? attempts + 1 : 0;
+      if (attempts > 0 && !this.#stopped) await this.#backOff(attempts);
     }
+  }
+
+  #handleFailure(error: unknown): void {
+    if (error instanceof ApiError && error.status === 410) {
+      this.#version = undefined;
+      return;
+    }
+    const reason = error instanceof Error ? error.message : String(error);
+    if (error instanceof ApiError && [403, 404].includes(error.status)) this.#recordListError(reason);
+    this.#options.onError(`watch of ${this.#options.resource.plural} failed and will be retried: ${reason}`);
   }
 
   /** A permission or a CRD is missing. This counts as contact, because a restart would not help. */
@@ -176,23 +180,11 @@ class NamespaceWatch<T extends KubernetesObject> {
   }
 
   async #listAll(): Promise<void> {
-    const found = new Map<string, T>();
-    let continueToken = "";
-    do {
-      const response = await this.#options.api.json<{
-        metadata: { resourceVersion: string; continue?: string };
-        items: T[];
-      }>({
-        method: "GET",
-        path: this.#path({
-          limit: String(PAGE_SIZE),
-          ...(continueToken === "" ? {} : { continue: continueToken }),
-        }),
-      });
-      for (const item of response.items) found.set(objectKey(item), { ...item, ...this.#kind() });
-      continueToken = response.metadata.continue ?? "";
-      if (continueToken === "") this.#version = response.metadata.resourceVersion;
-    } while (continueToken !== "");
+    const { api, resource, labelSelector = "" } = this.#options;
+    const collection = collectionPath(resource, this.#namespace);
+    const { items, resourceVersion } = await listAll<T>(api, collection, { labelSelector });
+    const found = new Map(items.map((item) => [objectKey(item), { ...item, ...this.#kind() }]));
+    this.#version = resourceVersion;
     this.#recordContact();
     this.listError = undefined;
     const previous = new Map(this.#objects);
@@ -271,8 +263,8 @@ class NamespaceWatch<T extends KubernetesObject> {
     return `${collectionPath(resource, this.#namespace)}?${all.toString()}`;
   }
 
-  #backOff(failures: number): Promise<void> {
-    const ceilingMs = Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** Math.min(failures - 1, 10));
+  #backOff(attempts: number): Promise<void> {
+    const ceilingMs = Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** Math.min(attempts - 1, 10));
     const delayMs = ceilingMs * (0.5 + Math.random() / 2);
     return new Promise((resolve) => {
       const cancel = this.#options.clock.after(delayMs, resolve);

@@ -25,6 +25,10 @@ export class ApiServerDouble {
   watchesPaused = false;
   /** While true, requests are accepted but get no response. */
   hangs = false;
+  /** While true, every watch ends at once without an error. */
+  endsWatches = false;
+  /** While true, every list begins with an empty page, as when a selector matches none of the first objects. */
+  sendsEmptyPage = false;
   writes = 0;
   /** The schemas of the installed CRDs, by kind. */
   readonly schemas = new Map<string, object>(
@@ -102,6 +106,8 @@ export class ApiServerDouble {
         return;
       }
       const { method = "", headers } = request;
+      if (this.sendsEmptyPage && url.searchParams.has("limit") && !url.searchParams.has("continue"))
+        return send(response, 200, { metadata: { continue: "next" }, items: [] });
       const result =
         method === "GET"
           ? this.#read(target)
@@ -131,6 +137,7 @@ export class ApiServerDouble {
   #watch({ kind, namespace }: ResourcePath, since: number, response: ServerResponse): void {
     response.writeHead(200, { "content-type": "application/json" });
     response.flushHeaders();
+    if (this.endsWatches) return void response.end();
     const watch = { kind, namespace, response };
     this.#watches.add(watch);
     response.once("close", () => this.#watches.delete(watch));

@@ -14,11 +14,13 @@ describe("operator: Informer", () => {
   let changedNames: string[];
   let errors: string[];
   let connection: ApiConnection;
+  let clock: JumpingClock;
 
   beforeEach(async () => {
     api = new ApiServerDouble();
     changedNames = [];
     errors = [];
+    clock = new JumpingClock();
     connection = new ApiConnection(await api.start());
     informer = new Informer({
       api: connection,
@@ -26,7 +28,7 @@ describe("operator: Informer", () => {
       namespaces: [],
       onChange: ({ metadata }) => changedNames.push(metadata!.name!),
       onError: (message) => errors.push(message),
-      clock: new JumpingClock(),
+      clock,
     });
   });
 
@@ -78,6 +80,24 @@ describe("operator: Informer", () => {
     await until(() => informer.list().length === 1);
     expect(changedNames.filter((name) => name === "one")).to.have.length(2);
   });
+
+  for (const ending of ["without an error", "as expired"]) {
+    it(`backs off if every watch ends at once ${ending}, and then follows changes again`, async () => {
+      let watches = 0;
+      api.endsWatches = true;
+      api.beforeRead = (isWatch) => {
+        if (!isWatch) return;
+        watches += 1;
+        if (ending === "as expired" && api.endsWatches) throw new StatusError(410, "Expired", "too old");
+      };
+      informer.start();
+      await until(() => watches >= 10);
+      expect(clock.monotonicMs()).to.be.above(60_000);
+      api.endsWatches = false;
+      create("one");
+      await until(() => changedNames.includes("one"));
+    });
+  }
 
   it("continues after a handler throws", async () => {
     informer.stop();
