@@ -33,6 +33,8 @@ export const LEASE_SECONDS = 20;
 /** A leader that cannot renew for this long steps down. Must be shorter than the lease duration. */
 const RENEW_DEADLINE_MS = 14_000;
 const RETRY_PERIOD_MS = 5_000;
+/** A leader tries again after this time, whether its renewal has failed or is still unanswered. */
+const RENEW_RETRY_MS = 2_000;
 
 interface Lease extends KubernetesObject {
   readonly spec?: {
@@ -92,21 +94,28 @@ export class LeaderElection {
     }
   }
 
+  /**
+   * The next attempt does not wait for this one, whose response may be lost. This one is not canceled either, because
+   * the API server may only be slow. The timeout of requests bounds how many overlap.
+   */
   async #tick(): Promise<void> {
     if (this.#stopped) return;
     const startedMs = this.#clock.monotonicMs();
+    this.#scheduleTick(this.isLeading ? RENEW_RETRY_MS : RETRY_PERIOD_MS);
     const isHolder = await this.#acquireOrRenew();
-    if (this.#stopped) return;
-    if (isHolder) {
-      const isFirstRenewal = this.#renewedMs === undefined;
-      // Count from when the request was sent, because a standby starts counting as soon as the renewal is stored. If
-      // this operator counted from a late response, it could still lead when the standby takes over.
-      this.#renewedMs = startedMs;
-      this.#setRenewDeadline(startedMs + RENEW_DEADLINE_MS);
-      if (isFirstRenewal) this.#options.onLeading();
-    }
-    const delayMs = RETRY_PERIOD_MS * (0.9 + Math.random() / 5);
-    this.#cancelTick = this.#clock.after(delayMs, () => void this.#tick());
+    if (this.#stopped || !isHolder || startedMs < (this.#renewedMs ?? -Infinity)) return;
+    const isFirstRenewal = this.#renewedMs === undefined;
+    // Count from when the request was sent, because a standby starts counting as soon as the renewal is stored. If
+    // this operator counted from a late response, it could still lead when the standby takes over.
+    this.#renewedMs = startedMs;
+    this.#setRenewDeadline(startedMs + RENEW_DEADLINE_MS);
+    this.#scheduleTick(Math.max(0, startedMs + RETRY_PERIOD_MS - this.#clock.monotonicMs()));
+    if (isFirstRenewal) this.#options.onLeading();
+  }
+
+  #scheduleTick(delayMs: number): void {
+    this.#cancelTick();
+    this.#cancelTick = this.#clock.after(delayMs * (0.9 + Math.random() / 5), () => void this.#tick());
   }
 
   /** Uses a timer that is independent of the requests, so that a hung request cannot extend leadership. */
@@ -122,8 +131,12 @@ export class LeaderElection {
 
   async #acquireOrRenew(): Promise<boolean> {
     const { client, lease, identity } = this.#options;
+    // Until this attempt succeeds, it is unknown whether its write was stored, so the next one must read.
+    const known = this.#lastWritten;
+    this.#lastWritten = undefined;
     try {
-      const current = this.#lastWritten ?? (await this.#read());
+      const current = known ?? (await this.#read());
+      if (this.#stopped) return false;
       if (current === undefined) {
         this.#lastWritten = await client.create<Lease>({
           ...header(lease),
@@ -145,7 +158,6 @@ export class LeaderElection {
       this.#lastWritten = await client.replace(RESOURCES.leases, lease, renewed);
       return true;
     } catch (error) {
-      this.#lastWritten = undefined;
       if (!isConflict(error)) this.#options.onError(`failed to acquire or renew the Lease: ${String(error)}`);
       return false;
     }

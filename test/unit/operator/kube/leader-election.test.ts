@@ -17,6 +17,8 @@ class Leases {
   readonly objects = new ObjectStore();
   /** `hangs`: requests are accepted but get no response. */
   state: "responds" | "hangs" | "unreachable" = "responds";
+  /** Decides when the response to a request that has taken effect arrives. */
+  deliver = (response: StoredObject): Promise<StoredObject> => Promise.resolve(response);
 
   readonly client = {
     get: () => this.#respond(() => this.objects.get("Lease", LEASE.namespace, LEASE.name)),
@@ -29,7 +31,7 @@ class Leases {
     if (this.state === "hangs") return new Promise(() => undefined);
     try {
       if (this.state === "unreachable") throw new StatusError(0, "Unreachable", "connection refused");
-      return Promise.resolve(structuredClone(operation()));
+      return this.deliver(structuredClone(operation()));
     } catch (error) {
       if (!(error instanceof StatusError)) throw error;
       return Promise.reject(new ApiError(error.message, { status: error.status }));
@@ -54,6 +56,7 @@ describe("operator: leader election", () => {
 
   afterEach(async () => {
     leases.state = "responds";
+    leases.deliver = (response) => Promise.resolve(response);
     for (const election of elections) await election.stop();
   });
 
@@ -121,6 +124,26 @@ describe("operator: leader election", () => {
       expect(await until(() => formerLeaders.includes("a"))).to.be.below(DURATION_MS);
     });
   }
+
+  for (const lost of [1, 2]) {
+    it(`stays leader if ${lost} of its renewals get no response`, async () => {
+      candidate("a");
+      await until(() => leaders.includes("a"));
+      let responses = 0;
+      leases.deliver = (response) =>
+        responses++ < lost ? new Promise(() => undefined) : Promise.resolve(response);
+      await until(() => formerLeaders.length > 0 || clock.monotonicMs() > 2 * DURATION_MS);
+      expect(formerLeaders).to.deep.equal([]);
+    });
+  }
+
+  it("stays leader if every response takes four seconds", async () => {
+    candidate("a");
+    await until(() => leaders.includes("a"));
+    leases.deliver = (response) => new Promise((resolve) => clock.after(4_000, () => resolve(response)));
+    await until(() => formerLeaders.length > 0 || clock.monotonicMs() > 10 * DURATION_MS, 11 * DURATION_MS);
+    expect(formerLeaders).to.deep.equal([]);
+  });
 
   it("steps down when another candidate holds the Lease", async () => {
     candidate("a");
