@@ -106,17 +106,23 @@ spec:
                       pattern: ^[^/]
                     region:
                       type: string
-                      description: Region of the bucket.
+                      description: >-
+                        Region of the bucket. With an endpoint, the default is us-east-1. For Amazon S3, omit it only if
+                        the Secret or EKS sets AWS_REGION.
                       minLength: 1
                       maxLength: 512
                       pattern: ^[a-zA-Z0-9-]+$
-                      default: us-east-1
                     endpoint:
                       type: string
-                      description: Endpoint URL. Defaults to Amazon S3. Requests use path-style URLs.
+                      description: Endpoint URL. Defaults to Amazon S3.
                       minLength: 1
                       maxLength: 512
                       pattern: ^https?://\S+$
+                    pathStyle:
+                      type: boolean
+                      description: >-
+                        Set it to false if the endpoint needs the bucket in the host name. By default, it is in the
+                        path.
                     caSecretName:
                       type: string
                       description: Secret whose `ca.crt` is trusted for the endpoint, in addition to the public CAs.

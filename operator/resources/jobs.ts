@@ -271,6 +271,8 @@ function environment(
   { env: overrides = [] }: JobOverrides,
 ): V1EnvVar[] {
   const { timeoutScale } = cluster.spec.settings;
+  // EKS injects the right region only into a pod that has none.
+  const region = s3?.region ?? (s3?.endpoint === undefined ? undefined : "us-east-1");
   const settings = {
     ...cliSettings(cluster),
     ...(timeoutScale !== undefined && { [ENV.timeoutScale]: String(timeoutScale) }),
@@ -279,7 +281,8 @@ function environment(
     [ENV.clusterSecretFile]: CONTAINER_SECRET_FILE,
     // Limit the heap to leave memory for the files in transit.
     NODE_OPTIONS: "--max-old-space-size=256 --max-semi-space-size=4",
-    ...(s3 === undefined ? {} : { AWS_REGION: s3.region }),
+    ...(region === undefined ? {} : { AWS_REGION: region }),
+    ...(s3?.pathStyle === false ? { [CLI_ENV.s3PathStyle]: "false" } : {}),
     ...(s3?.endpoint === undefined ? {} : { AWS_ENDPOINT_URL_S3: s3.endpoint }),
     ...(s3?.caSecretName === undefined ? {} : { NODE_EXTRA_CA_CERTS: `${S3_CA_PATH}/${CA_FIELD}` }),
   };

@@ -26,11 +26,17 @@ const locationProperties = {
     properties: {
       bucket: text("Name of an existing bucket.", "^[a-zA-Z0-9][a-zA-Z0-9._-]+$"),
       prefix: text("Key prefix for all backup files.", "^[^/]"),
-      region: {
-        ...text("Region of the bucket.", "^[a-zA-Z0-9-]+$"),
-        default: "us-east-1",
+      region: text(
+        "Region of the bucket. With an endpoint, the default is us-east-1. For Amazon S3, omit it only if the " +
+          "Secret or EKS sets AWS_REGION.",
+        "^[a-zA-Z0-9-]+$",
+      ),
+      endpoint: text("Endpoint URL. Defaults to Amazon S3.", "^https?://\\S+$"),
+      pathStyle: {
+        type: "boolean",
+        description:
+          "Set it to false if the endpoint needs the bucket in the host name. By default, it is in the path.",
       },
-      endpoint: text("Endpoint URL. Defaults to Amazon S3. Requests use path-style URLs.", "^https?://\\S+$"),
       caSecretName: name("Secret whose `ca.crt` is trusted for the endpoint, in addition to the public CAs."),
       secretName: name(
         "Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Omit it if serviceAccountName grants " +

@@ -40,6 +40,19 @@ describe("operator: the backup CronJob", () => {
       expect(variables[name]!.split(",")).to.have.length(3);
   });
 
+  it("has a default region only with an endpoint, so that EKS can inject the right one", () => {
+    expect(backupPod({ s3: { bucket: "b" } }).variables).to.not.have.property("AWS_REGION");
+    const { variables } = backupPod({ s3: { bucket: "b", endpoint: "https://s3.example" } });
+    expect(variables).to.include({ AWS_REGION: "us-east-1" }).and.not.have.property("DYNAMOKV_S3_PATH_STYLE");
+  });
+
+  it("can address the bucket by host name", () => {
+    const { variables } = backupPod({
+      s3: { bucket: "b", endpoint: "https://s3.example", pathStyle: false },
+    });
+    expect(variables).to.include({ DYNAMOKV_S3_PATH_STYLE: "false" });
+  });
+
   it("inherits from spec.pod, and applies spec.jobPod on top", () => {
     const hosts = { nodeSelector: { pool: "data" }, tolerations: [{ key: "data", operator: "Exists" }] };
     const env = (value: string, ...names: string[]) => names.map((name) => ({ name, value }));
