@@ -62,6 +62,7 @@ const SHARED_SETTINGS = [
   "writeQuorum",
   "timeoutScale",
   "shutdownDelayMs",
+  "memoryRequestBytes",
 ] as const;
 
 export const ENV = Object.fromEntries(

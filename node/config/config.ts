@@ -39,7 +39,8 @@ export interface ConfigSource {
  */
 export function parseNodeConfig(source: ConfigSource): ConfigResult {
   const reader = new SettingReader(source);
-  const config = resolve(reader.values, source.hostName, computeMemoryLimits(source.memoryBytes));
+  const memory = computeMemoryLimits(source.memoryBytes, reader.values.memoryRequestBytes);
+  const config = resolve(reader.values, source.hostName, memory);
   if ((source.memoryBytes ?? Infinity) < MIN_MEMORY_BYTES)
     reader.problems.push(insufficientMemoryMessage(source.memoryBytes!));
   checkIdentity(config, reader);

@@ -43,8 +43,20 @@ const FULL_LIMITS: MemoryLimits = {
   maxPeerHandshakes: 1_024,
 };
 
-/** `memoryBytes` is undefined if there is no limit. */
-export function computeMemoryLimits(memoryBytes = FULL_MEMORY_BYTES): MemoryLimits {
+/**
+ * `memoryBytes` is undefined if there is no limit. The caches follow `requestBytes` if it is set, because they stay
+ * full, and a host that is short of memory first evicts the pods that exceed their request. The other limits only
+ * bound a burst, and lowering them would refuse work for which there is room.
+ */
+export function computeMemoryLimits(
+  memoryBytes = FULL_MEMORY_BYTES,
+  requestBytes = memoryBytes,
+): MemoryLimits {
+  const { readCacheBytes, writerCacheBytes, readerCacheBytes } = scaleLimits(requestBytes);
+  return { ...scaleLimits(memoryBytes), readCacheBytes, writerCacheBytes, readerCacheBytes };
+}
+
+function scaleLimits(memoryBytes: number): MemoryLimits {
   const variableBytes = Math.max(memoryBytes, MIN_MEMORY_BYTES) - FIXED_BYTES;
   const ratio = Math.min(1, variableBytes / (FULL_MEMORY_BYTES - FIXED_BYTES));
   const scale = (max: number): number => Math.floor(max * ratio);

@@ -246,6 +246,10 @@ const ROWS = {
     hidden: true,
     description: "number of database reader threads",
   },
+  memoryRequestBytes: {
+    type: integer("bytes", 0, Number.MAX_SAFE_INTEGER),
+    description: "memory reserved for the node, for which it sizes its caches instead of for its limit",
+  },
   readCacheBytes: {
     type: integer("bytes", 0, 64 * GIBIBYTE),
     description: "size of the cache of recently read records; 0 disables it; default scales with memory",

@@ -232,6 +232,11 @@ function environment(cluster: DynamoCluster, zone: string): V1EnvVar[] {
       value: `$(POD_NAME).${nodesServiceName(cluster)}.${namespace}.svc:${TLS_CLIENT_PORT}`,
     },
     { name: ENV.zone, value: zone },
+    // An admission policy or a vertical autoscaler may change the request, so it is read from the pod.
+    {
+      name: ENV.memoryRequestBytes,
+      valueFrom: { resourceFieldRef: { resource: "requests.memory", divisor: "1" } },
+    },
     ...Object.entries(nodeSettings(cluster)).map(([name, value]) => ({ name, value })),
   ];
 }

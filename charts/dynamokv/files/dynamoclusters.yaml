@@ -1318,15 +1318,16 @@ spec:
                       message: pod.annotations must not use the prefix dynamokv.io/, which the operator reserves
                     - rule: >-
                         !has(self.env) || self.env.all(e, !(e.name in ['POD_NAME', 'DYNAMOKV_ENDPOINTS',
-                        'DYNAMOKV_ADMIN_ENDPOINTS', 'DYNAMOKV_CA_FILE', 'DYNAMOKV_DATA_DIR', 'DYNAMOKV_CLIENT_LISTEN',
-                        'DYNAMOKV_ADMIN_LISTEN', 'DYNAMOKV_PEER_LISTEN', 'DYNAMOKV_ADVERTISE_ADDRESS',
-                        'DYNAMOKV_ADVERTISE_CLIENT_ADDRESS', 'DYNAMOKV_SEEDS', 'DYNAMOKV_ZONE',
-                        'DYNAMOKV_CLUSTER_SECRET_FILE', 'DYNAMOKV_TLS_CERTIFICATE_FILE', 'DYNAMOKV_TLS_KEY_FILE',
-                        'DYNAMOKV_TLS_ISSUER_FILE', 'DYNAMOKV_TLS_NAMES', 'DYNAMOKV_PLAINTEXT_CLIENT_LISTEN',
-                        'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN', 'DYNAMOKV_CONSOLE_LISTEN',
-                        'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM', 'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL',
-                        'DYNAMOKV_TIMEOUT_SCALE', 'DYNAMOKV_REQUEST_TIMEOUT_MS', 'DYNAMOKV_MAX_VALUE_BYTES',
-                        'DYNAMOKV_MAX_SIBLINGS', 'DYNAMOKV_READ_CACHE_BYTES', 'DYNAMOKV_MAX_REQUESTS']))
+                        'DYNAMOKV_ADMIN_ENDPOINTS', 'DYNAMOKV_CA_FILE', 'DYNAMOKV_MEMORY_REQUEST_BYTES',
+                        'DYNAMOKV_DATA_DIR', 'DYNAMOKV_CLIENT_LISTEN', 'DYNAMOKV_ADMIN_LISTEN', 'DYNAMOKV_PEER_LISTEN',
+                        'DYNAMOKV_ADVERTISE_ADDRESS', 'DYNAMOKV_ADVERTISE_CLIENT_ADDRESS', 'DYNAMOKV_SEEDS',
+                        'DYNAMOKV_ZONE', 'DYNAMOKV_CLUSTER_SECRET_FILE', 'DYNAMOKV_TLS_CERTIFICATE_FILE',
+                        'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_ISSUER_FILE', 'DYNAMOKV_TLS_NAMES',
+                        'DYNAMOKV_PLAINTEXT_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
+                        'DYNAMOKV_CONSOLE_LISTEN', 'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM',
+                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_TIMEOUT_SCALE',
+                        'DYNAMOKV_REQUEST_TIMEOUT_MS', 'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS',
+                        'DYNAMOKV_READ_CACHE_BYTES', 'DYNAMOKV_MAX_REQUESTS']))
                       message: >-
                         pod.env contains a variable that the operator sets. Use the matching field in spec.settings or
                         spec.replication if there is one; otherwise it cannot be changed
@@ -1500,15 +1501,16 @@ spec:
                       message: jobPod.annotations must not use the prefix dynamokv.io/, which the operator reserves
                     - rule: >-
                         !has(self.env) || self.env.all(e, !(e.name in ['POD_NAME', 'DYNAMOKV_ENDPOINTS',
-                        'DYNAMOKV_ADMIN_ENDPOINTS', 'DYNAMOKV_CA_FILE', 'DYNAMOKV_DATA_DIR', 'DYNAMOKV_CLIENT_LISTEN',
-                        'DYNAMOKV_ADMIN_LISTEN', 'DYNAMOKV_PEER_LISTEN', 'DYNAMOKV_ADVERTISE_ADDRESS',
-                        'DYNAMOKV_ADVERTISE_CLIENT_ADDRESS', 'DYNAMOKV_SEEDS', 'DYNAMOKV_ZONE',
-                        'DYNAMOKV_CLUSTER_SECRET_FILE', 'DYNAMOKV_TLS_CERTIFICATE_FILE', 'DYNAMOKV_TLS_KEY_FILE',
-                        'DYNAMOKV_TLS_ISSUER_FILE', 'DYNAMOKV_TLS_NAMES', 'DYNAMOKV_PLAINTEXT_CLIENT_LISTEN',
-                        'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN', 'DYNAMOKV_CONSOLE_LISTEN',
-                        'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM', 'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL',
-                        'DYNAMOKV_TIMEOUT_SCALE', 'DYNAMOKV_REQUEST_TIMEOUT_MS', 'DYNAMOKV_MAX_VALUE_BYTES',
-                        'DYNAMOKV_MAX_SIBLINGS', 'DYNAMOKV_READ_CACHE_BYTES', 'DYNAMOKV_MAX_REQUESTS']))
+                        'DYNAMOKV_ADMIN_ENDPOINTS', 'DYNAMOKV_CA_FILE', 'DYNAMOKV_MEMORY_REQUEST_BYTES',
+                        'DYNAMOKV_DATA_DIR', 'DYNAMOKV_CLIENT_LISTEN', 'DYNAMOKV_ADMIN_LISTEN', 'DYNAMOKV_PEER_LISTEN',
+                        'DYNAMOKV_ADVERTISE_ADDRESS', 'DYNAMOKV_ADVERTISE_CLIENT_ADDRESS', 'DYNAMOKV_SEEDS',
+                        'DYNAMOKV_ZONE', 'DYNAMOKV_CLUSTER_SECRET_FILE', 'DYNAMOKV_TLS_CERTIFICATE_FILE',
+                        'DYNAMOKV_TLS_KEY_FILE', 'DYNAMOKV_TLS_ISSUER_FILE', 'DYNAMOKV_TLS_NAMES',
+                        'DYNAMOKV_PLAINTEXT_CLIENT_LISTEN', 'DYNAMOKV_REDIS_LISTEN', 'DYNAMOKV_PROBE_LISTEN',
+                        'DYNAMOKV_CONSOLE_LISTEN', 'DYNAMOKV_ANONYMOUS', 'DYNAMOKV_READ_QUORUM',
+                        'DYNAMOKV_WRITE_QUORUM', 'DYNAMOKV_LOG_LEVEL', 'DYNAMOKV_TIMEOUT_SCALE',
+                        'DYNAMOKV_REQUEST_TIMEOUT_MS', 'DYNAMOKV_MAX_VALUE_BYTES', 'DYNAMOKV_MAX_SIBLINGS',
+                        'DYNAMOKV_READ_CACHE_BYTES', 'DYNAMOKV_MAX_REQUESTS']))
                       message: >-
                         jobPod.env contains a variable that the operator sets. Use the matching field in spec.settings
                         or spec.replication if there is one; otherwise it cannot be changed

@@ -82,6 +82,7 @@ export const POD_NAME_ENV = "POD_NAME";
 
 /** Settings that only the operator may set. */
 const SET_BY_OPERATOR: readonly (keyof typeof ENV)[] = [
+  "memoryRequestBytes",
   "dataDir",
   "clientListen",
   "adminListen",

@@ -221,6 +221,21 @@ describe("node config", () => {
     ]);
   });
 
+  it("sizes only the caches for the requested memory", () => {
+    const sizesAt = (mebibytes: number) => {
+      const env = { ...REQUIRED, DYNAMOKV_MEMORY_REQUEST_BYTES: String(mebibytes * 1024 ** 2) };
+      const result = parseNodeConfig({ env, flags: {}, hostName: "box" });
+      if (!result.ok) throw new Error(result.problems.join());
+      const { settings, writerCacheBytes } = result.config;
+      return [settings.readCacheBytes, writerCacheBytes, settings.maxInflightBytes].map(
+        (bytes) => bytes / 1024 ** 2,
+      );
+    };
+    expect(sizesAt(640)).to.deep.equal([16, 2, 64]);
+    expect(sizesAt(4_096)).to.deep.equal([128, 4, 64]);
+    expect(sizesAt(64)).to.deep.equal(sizesAt(384));
+  });
+
   it("shrinks the write queue and the peer handshakes when memory is low", () => {
     const queueAt = (mebibytes: number) => {
       const result = parseNodeConfig({
