@@ -831,8 +831,8 @@ spec:
                     metrics:
                       type: array
                       description: >-
-                        Sources that may connect to the probe and metrics port. Defaults to the cluster's namespace and
-                        the chart's monitoring.from. Same format as `from` in a NetworkPolicy.
+                        Sources that may connect to the probe and metrics port, besides the operator. Defaults to the
+                        cluster's namespace and the chart's monitoring.from. Same format as `from` in a NetworkPolicy.
                       maxItems: 32
                       items:
                         type: object

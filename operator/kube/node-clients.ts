@@ -1,10 +1,11 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { AdminClient } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
-import { PEER_PORT, TLS_ADMIN_PORT } from "../../common/api/deployment.ts";
+import { ADMIN_PORT, PEER_PORT, TLS_ADMIN_PORT } from "../../common/api/deployment.ts";
 import { completeStatus } from "../observe/node-status.ts";
 import {
   isConnected,
+  isPodReady,
   type LeavePreview,
   type NodeReport,
   type ObservedState,
@@ -14,6 +15,8 @@ import {
 const TIMEOUT_MS = 3_000;
 /** Outlasts the time between two reconciles, even if requests to other nodes time out. */
 const QUORUM_REPORT_MS = 30_000;
+/** The probe port is not authenticated, and its text goes into the status. */
+const MAX_STARTUP_REASON_LENGTH = 200;
 
 /** Credentials for a cluster's admin API. */
 export interface NodeCredentials {
@@ -32,13 +35,10 @@ export interface NodeCredentials {
 export class NodeClients {
   /** Keyed by cluster ("namespace/name"), then by endpoint and credentials. */
   readonly #clients = new Map<string, Map<string, AdminClient>>();
-  readonly #endpointOf: (pod: V1Pod) => string;
+  readonly #endpointOf: typeof defaultEndpoint;
 
-  /**
-   * @param endpointOf returns the URL of a pod's admin API; defaults to the TLS admin port at the pod's IP
-   * address
-   */
-  constructor(endpointOf = defaultAdminEndpoint) {
+  /** @param endpointOf returns the URL of a pod's admin API or of its probes; defaults to the pod's IP address */
+  constructor(endpointOf = defaultEndpoint) {
     this.#endpointOf = endpointOf;
   }
 
@@ -55,9 +55,22 @@ export class NodeClients {
     const running = pods.filter(
       ({ metadata, status }) => status?.podIP !== undefined && metadata?.deletionTimestamp === undefined,
     );
-    return Promise.all(
-      running.map((pod) => this.#fetchReport(this.getClient(cluster, pod, credentials), pod.metadata!.name!)),
-    );
+    return Promise.all(running.map((pod) => this.#fetchReport(cluster, pod, credentials)));
+  }
+
+  /** What a node is doing before it opens its admin port. Undefined if its probe port does not say. Never rejects. */
+  async fetchStartupReason(pod: V1Pod, { timeoutScale = 1 }: NodeCredentials): Promise<string | undefined> {
+    const endpoint = this.#endpointOf(pod, "probes");
+    const client = new AdminClient({ endpoint, timeoutMs: TIMEOUT_MS * timeoutScale });
+    try {
+      const { ready, reason } = await client.readiness();
+      return ready ? undefined : reason.slice(0, MAX_STARTUP_REASON_LENGTH);
+    } catch {
+      // The report already says that the node does not respond.
+      return undefined;
+    } finally {
+      client.close();
+    }
   }
 
   /**
@@ -148,11 +161,11 @@ export class NodeClients {
   }
 
   #clientKey(pod: V1Pod, { token, ca, timeoutScale }: NodeCredentials): string {
-    return `${this.#endpointOf(pod)} ${podDnsName(pod)} ${token} ${ca} ${timeoutScale}`;
+    return `${this.#endpointOf(pod, "admin")} ${podDnsName(pod)} ${token} ${ca} ${timeoutScale}`;
   }
 
   #connect(pod: V1Pod, { token, ca, timeoutScale = 1 }: NodeCredentials): AdminClient {
-    const endpoint = this.#endpointOf(pod);
+    const endpoint = this.#endpointOf(pod, "admin");
     return new AdminClient({
       endpoint,
       token,
@@ -162,7 +175,9 @@ export class NodeClients {
     });
   }
 
-  async #fetchReport(client: AdminClient, pod: string): Promise<NodeReport> {
+  async #fetchReport(cluster: string, object: V1Pod, credentials: NodeCredentials): Promise<NodeReport> {
+    const client = this.getClient(cluster, object, credentials);
+    const pod = object.metadata!.name!;
     try {
       const [status, members, ring] = await Promise.all([
         client.status().then(completeStatus),
@@ -179,7 +194,12 @@ export class NodeClients {
       return { pod, responded: true, status, members: members.members, ring, progress, remainingKeys };
     } catch (error) {
       const reason = error instanceof Error ? error.message : String(error);
-      return { pod, responded: false, reason, fault: classifyFault(error) };
+      const fault = classifyFault(error);
+      // A port that is not open yet refuses the connection. One that times out belongs to a node with another problem.
+      const mayBeStarting =
+        fault === undefined && (error as DynamoError).code !== "timeout" && !isPodReady(object);
+      const startupReason = mayBeStarting ? await this.fetchStartupReason(object, credentials) : undefined;
+      return { pod, responded: false, reason, fault, startupReason };
     }
   }
 
@@ -220,8 +240,9 @@ async function countKeys(client: AdminClient): Promise<number> {
   return partitions.reduce((sum, { keys }) => sum + keys, 0);
 }
 
-function defaultAdminEndpoint({ status }: V1Pod): string {
-  return `https://${formatHost(status?.podIP ?? "")}:${TLS_ADMIN_PORT}`;
+function defaultEndpoint({ status }: V1Pod, port: "admin" | "probes"): string {
+  const host = formatHost(status?.podIP ?? "");
+  return port === "admin" ? `https://${host}:${TLS_ADMIN_PORT}` : `http://${host}:${ADMIN_PORT}`;
 }
 
 /**

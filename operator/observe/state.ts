@@ -180,6 +180,8 @@ export type NodeReport =
       readonly reason: string;
       /** Undefined if the node could not be reached. */
       readonly fault?: QueryFault | undefined;
+      /** Set if the node is live but still opening its storage, such as "migrating data.db to schema 7: 42%". */
+      readonly startupReason?: string | undefined;
     };
 
 /**
@@ -207,6 +209,8 @@ export interface NodeView {
   /** Why the node has no report. Empty if it has one. */
   readonly noReportReason: string;
   readonly queryFault: QueryFault | undefined;
+  /** Set while the node opens its storage. A migration or a repair can take any time, and must not be interrupted. */
+  readonly startupReason: string | undefined;
   readonly isReady: boolean;
   readonly isTerminating: boolean;
 }
@@ -232,6 +236,7 @@ export function buildNodeViews(observed: ObservedState, podNames: readonly strin
       recentCrash,
       noReportReason: explainNoReport(object, report, problem, recentCrash),
       queryFault: report?.responded === false ? report.fault : undefined,
+      startupReason: report?.responded === false ? report.startupReason : undefined,
       isReady: isPodReady(object),
       isTerminating: object?.metadata?.deletionTimestamp !== undefined,
     };
@@ -284,9 +289,12 @@ export function unreadySince({ status }: V1Pod): string {
   return (ready?.lastTransitionTime as string | undefined) ?? "";
 }
 
-/** Whether the pod has been not ready for longer than a start takes. */
-export function isLongDown({ object, isReady }: NodeView, { recentCutoff }: ObservedState): boolean {
-  if (object === undefined || isReady) return false;
+/** Whether the pod has been not ready for longer than a start takes, unless its node says that it is starting. */
+export function isLongDown(
+  { object, isReady, startupReason }: NodeView,
+  { recentCutoff }: ObservedState,
+): boolean {
+  if (object === undefined || isReady || startupReason !== undefined) return false;
   // Timestamps are strings at runtime, despite the declared type.
   const created = (object.metadata?.creationTimestamp as string | undefined) ?? "";
   return created <= recentCutoff && unreadySince(object) <= recentCutoff;
@@ -397,7 +405,10 @@ function explainNoReport(
   if (pod === undefined) return "its pod does not exist yet";
   if (report === undefined) return explainNotQueried(pod);
   if (report.fault === "response") return `the operator cannot use its response: ${report.reason}`;
-  return `it is not responding: ${report.reason}${recentCrash === undefined ? "" : `. Earlier, ${recentCrash.message}`}`;
+  const { reason, startupReason } = report;
+  const state =
+    startupReason === undefined ? `it is not responding: ${reason}` : `it is not ready yet: ${startupReason}`;
+  return recentCrash === undefined ? state : `${state}. Earlier, ${recentCrash.message}`;
 }
 
 function explainNotQueried({ metadata, status }: V1Pod): string {

@@ -67,9 +67,14 @@ export function rolloutStep(observed: ObservedState, nodes: readonly NodeView[])
   return waitStep(`waiting to restart ${first.pod}. ${blocker(first)}`, 1_000);
 }
 
-/** A stranded pod gets the new template together with a new volume (migration.ts). */
+/**
+ * A stranded pod gets the new template together with a new volume (migration.ts), and a node that is opening its
+ * storage gets it afterwards.
+ */
 function restartableNodes(observed: ObservedState, nodes: readonly NodeView[]): readonly NodeView[] {
-  return outdatedNodes(observed, nodes).filter((node) => findStranding(observed, node) === undefined);
+  return outdatedNodes(observed, nodes).filter(
+    (node) => findStranding(observed, node) === undefined && node.startupReason === undefined,
+  );
 }
 
 /**
@@ -162,7 +167,7 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
  * which would block the steps that follow.
  */
 export function remountStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
-  const pending = nodes.filter((node) => needsRemount(node, observed));
+  const pending = nodes.filter((node) => needsRemount(node, observed) && node.startupReason === undefined);
   const ring = latestRing(nodes);
   const dataNodes = ring === undefined ? [] : nodesWithData(nodes, ring);
   const mayRestart = (node: NodeView): boolean => {
@@ -192,7 +197,7 @@ export const PARTICIPATING_STATES: readonly NodeState[] = ["serving", "recoverin
 /** A running node that has been unresponsive only briefly may just be busy. */
 function isBroken(node: NodeView, recentCutoff: string): boolean {
   const { isReady, report, object } = node;
-  if (isReady || object === undefined) return false;
+  if (isReady || object === undefined || node.startupReason !== undefined) return false;
   if (report !== undefined) return !PARTICIPATING_STATES.includes(report.status.state);
   return !isRunning(node) || unreadySince(object) <= recentCutoff;
 }

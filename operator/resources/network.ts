@@ -141,8 +141,8 @@ export function networkPolicy(
           [TLS_CLIENT_PORT, CLIENT_PORT, REDIS_PORT],
           clients && [...(clients as V1NetworkPolicyPeer[]), clusterPods],
         ),
-        // Kubernetes treats an empty list as "allow all", so denying all requires omitting the rule.
-        ...(metrics.length === 0 ? [] : [ingressRule([ADMIN_PORT], metrics as V1NetworkPolicyPeer[])]),
+        // A node that is opening its storage reports its progress only on this port.
+        ingressRule([ADMIN_PORT], [...(metrics as V1NetworkPolicyPeer[]), operator]),
       ],
     },
   };

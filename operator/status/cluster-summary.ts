@@ -117,13 +117,14 @@ export function specDigest({ spec }: DynamoCluster): string {
   return computeDigest({ ...spec, paused: undefined });
 }
 
-/** Whether the pod is about to be created or was just created, and has no lasting problem. */
+/** Whether the pod is about to be created, was just created or is opening its storage, and has no lasting problem. */
 function isNew(node: NodeView, observed: ObservedState): boolean {
   if (lastingProblem(node, observed) !== undefined) return false;
   const { object, isTerminating } = node;
   return (
     object === undefined ||
     isTerminating ||
+    node.startupReason !== undefined ||
     timestampString(object.metadata?.creationTimestamp) > observed.recentCutoff
   );
 }

@@ -14,6 +14,8 @@ import { type ClusterSummary, lastingProblem } from "./cluster-summary.ts";
 
 /** As for a Deployment. It leaves time to provision a host and pull an image. */
 const DEADLINE_SECONDS = 600;
+/** A container that has restarted more often may be repeating the same part of its start. */
+const MAX_RESTARTS_WITH_PROGRESS = 3;
 
 /**
  * The value of `status.progress`. Whether a node responds or is ready is left out, because that keeps changing in a
@@ -36,6 +38,7 @@ export function trackProgress({
       claim?.status?.capacity,
     ]),
     phase: step.operation?.phase,
+    startups: nodes.flatMap((node) => (mayBeInCrashLoop(node) ? [] : (node.startupReason ?? []))),
     moved: reports.find(({ progress }) => progress !== undefined)?.progress?.moved,
     remaining: reports.reduce(
       (sum, { status, remainingKeys = 0 }) =>
@@ -49,6 +52,14 @@ export function trackProgress({
   return previous?.digest === digest ? previous : { digest, time: now };
 }
 
+function mayBeInCrashLoop({ object, recentCrash }: NodeView): boolean {
+  const containers = object?.status?.containerStatuses ?? [];
+  return (
+    recentCrash !== undefined &&
+    containers.some(({ restartCount }) => restartCount > MAX_RESTARTS_WITH_PROGRESS)
+  );
+}
+
 /** What is stuck and what to do. Undefined until the deadline has passed. `symptom` comes from another condition. */
 export function explainStall(summary: ClusterSummary, symptom: string): string | undefined {
   const { observed, nodes, step, paused } = summary;
@@ -56,6 +67,13 @@ export function explainStall(summary: ClusterSummary, symptom: string): string |
   const trial = findTrial(observed, nodes);
   const deadline = DEADLINE_SECONDS + (trial === undefined ? 0 : observed.cluster.spec.update.canarySeconds);
   if (paused || secondsBetween(time, observed.now) < deadline) return undefined;
+  const starting = nodes.find(({ startupReason }) => startupReason !== undefined);
+  // The advice to revert would be wrong here, because the previous image may not open what has been migrated.
+  if (starting !== undefined)
+    return (
+      `no progress since ${time}. ${starting.pod}: ${starting.noReportReason}. The operator keeps waiting. Check ` +
+      "its log and its disk, and delete the pod only if it hangs"
+    );
   const canaries = trial?.canaries ?? [];
   const problemOf = (node: NodeView) =>
     lastingProblem(node, observed) ?? (canaries.includes(node) ? node.recentCrash : undefined);

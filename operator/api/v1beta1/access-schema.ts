@@ -235,7 +235,7 @@ export const networkSchema = {
         "access.grants, or to all sources if service.type is not ClusterIP.",
     ),
     metrics: peers(
-      "Sources that may connect to the probe and metrics port. Defaults to the cluster's namespace and the " +
+      "Sources that may connect to the probe and metrics port, besides the operator. Defaults to the cluster's namespace and the " +
         "chart's monitoring.from.",
     ),
   },

@@ -60,6 +60,8 @@ export interface NodeOverrides {
   readonly missing?: "pod" | "response";
   /** Why a pod whose response is missing gave no report, although the operator reached it. */
   readonly fault?: QueryFault;
+  /** What the probe port of a pod whose response is missing says. */
+  readonly startupReason?: string;
   readonly hasRing?: boolean;
   readonly ringHash?: string;
   readonly clusterId?: string;
@@ -199,7 +201,13 @@ function makeReport({
   overrides: NodeOverrides;
 }): NodeReport {
   if (overrides.missing === "response")
-    return { pod, responded: false, reason: "connection refused", fault: overrides.fault };
+    return {
+      pod,
+      responded: false,
+      reason: "connection refused",
+      fault: overrides.fault,
+      startupReason: overrides.startupReason,
+    };
   const hasRing = overrides.hasRing ?? true;
   const members = names.map((_, index) => nodeIdOf(index));
   const hash = overrides.ringHash ?? "abc";

@@ -4,6 +4,7 @@ import type { AddressInfo } from "node:net";
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import { issueCertificate } from "../../../../node/adapters/certificate-issuer.ts";
+import { serveStartupProbes } from "../../../../node/http/admin/startup-probes.ts";
 import { generateCa } from "../../../../operator/controller/ca.ts";
 import { type NodeCredentials, NodeClients } from "../../../../operator/kube/node-clients.ts";
 import { makeCluster, makeObservedState, nodeIdOf } from "../../../support/operator/observed-cluster.ts";
@@ -105,6 +106,22 @@ describe("operator: NodeClients", () => {
       const [report] = await clients.fetchReports("shop/a", [pod("a-0", A)], { ...credentials, token });
       expect(report, token).to.include({ responded: false, fault });
     }
+  });
+
+  it("reports what a node is doing before it has opened its admin port", async () => {
+    const placeholder = createServer().listen(0, "127.0.0.1");
+    await once(placeholder, "listening");
+    const { port } = placeholder.address() as AddressInfo;
+    placeholder.close();
+    const startupReason = "migrating data.db to schema 7: 42%";
+    const release = await serveStartupProbes({ host: "127.0.0.1", port }, () => startupReason);
+    clients = new NodeClients((_, name) =>
+      name === "probes" ? `http://127.0.0.1:${port}` : "https://127.0.0.1:1",
+    );
+    const [starting] = await clients.fetchReports("shop/a", [pod("a-0", A)], credentials).finally(release);
+    expect(starting).to.include({ responded: false, startupReason });
+    const [down] = await clients.fetchReports("shop/a", [pod("a-0", A)], credentials);
+    expect(down).to.include({ responded: false, startupReason: undefined });
   });
 
   it("sends the token only to a node whose certificate matches the cluster's CA and the pod's name", async () => {

@@ -36,14 +36,14 @@ describe("operator: the NetworkPolicy", () => {
     return Object.fromEntries(rules) as Record<string, string[] | undefined>;
   }
 
-  it("allows the cluster's nodes and Jobs, the operator on the admin port, and clients from its own namespace", () => {
+  it("allows the cluster's nodes and Jobs, the operator on the admin and probe ports, and clients from its own namespace", () => {
     expect(allowedPeers()).to.deep.equal({
       7080: ["dynamokv demo"],
       9443: ["dynamokv demo", "operators dynamokv operator"],
       8443: ["own namespace", "dynamokv demo"],
       8080: ["own namespace", "dynamokv demo"],
       6379: ["own namespace", "dynamokv demo"],
-      9080: ["own namespace", "prometheus"],
+      9080: ["own namespace", "prometheus", "operators dynamokv operator"],
     });
   });
 
@@ -54,14 +54,17 @@ describe("operator: the NetworkPolicy", () => {
     expect(allowedPeers({}, access("till"))[8443]).to.deep.equal(["own namespace", "till", "dynamokv demo"]);
     expect(allowedPeers({}, access("*"))[8443]).to.include("all namespaces");
     const exposed = allowedPeers({}, { service: { type: "LoadBalancer" } });
-    expect([exposed[8443], exposed[9080]]).to.deep.equal([undefined, ["own namespace", "prometheus"]]);
+    expect([exposed[8443], exposed[9080]]).to.deep.equal([
+      undefined,
+      ["own namespace", "prometheus", "operators dynamokv operator"],
+    ]);
   });
 
   it("restricts the ports that the spec configures and never locks out the cluster's own pods", () => {
     const clients = [{ podSelector: { matchLabels: { app: "checkout" } } }];
     expect(allowedPeers({ clients })[8443]).to.deep.equal(["checkout", "dynamokv demo"]);
     expect(allowedPeers({ clients: [] })[8443]).to.deep.equal(["dynamokv demo"]);
-    expect(allowedPeers({ metrics: [] })).to.not.have.property("9080");
+    expect(allowedPeers({ metrics: [] })[9080]).to.deep.equal(["operators dynamokv operator"]);
   });
 
   it("is omitted if the spec disables it", () => {

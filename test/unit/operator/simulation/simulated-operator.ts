@@ -47,6 +47,7 @@ export class SimulatedOperator {
     api.open = ({ path }) => Promise.resolve(this.#watch(new URL(path, "http://model")));
     const nodes = new NodeClients();
     nodes.getClient = (_cluster, pod) => this.#connect(pod);
+    nodes.fetchStartupReason = () => Promise.resolve(undefined);
     const clock: Clock = {
       monotonicMs: () => model.nowMs,
       wallMs: () => model.nowMs,

@@ -46,6 +46,23 @@ describe("operator: the progress deadline", () => {
     expect(stalledAfter(10, withFirstPod(unschedulable, cluster)).message).to.not.include(command);
   });
 
+  it("does not pass while a migration advances, unless a crash loop keeps repeating it", () => {
+    const migrating = (percent: number, restartCount = 0): ObservedState => {
+      const startupReason = `migrating data.db to schema 7: ${percent}%`;
+      const observed = makeObservedState(makeCluster(), [{ ...UNRESPONSIVE, startupReason }]);
+      const lastState = { terminated: { exitCode: 1, finishedAt: new Date(observed.now) } };
+      if (restartCount > 0)
+        Object.assign(observed.pods[0]!.status!.containerStatuses![0]!, { restartCount, lastState });
+      return observed;
+    };
+    expect(stalledAfter(30, migrating(41), migrating(42)).status).to.equal("False");
+    expect(stalledAfter(30, migrating(41, 1), migrating(42, 1)).status).to.equal("False");
+    expect(stalledAfter(30, migrating(41, 8), migrating(42, 9)).status).to.equal("True");
+    expect(stalledAfter(30, migrating(42)).message)
+      .to.include("42%")
+      .and.include("keeps waiting");
+  });
+
   it("does not pass while a refill advances, or while the cluster is paused or Ready", () => {
     const refilling = (partitionsRemaining: number) =>
       withNodeStatus(makeObservedState(), "demo-0", {
