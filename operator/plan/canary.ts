@@ -5,10 +5,12 @@ import {
   type ObservedState,
   statefulSetOf,
   unreadySince,
+  wasHibernated,
 } from "../observe/state.ts";
 import { secondsBetween } from "../observe/pod-problems.ts";
 import { podNames } from "../resources/metadata.ts";
-import { templateHash } from "../resources/statefulset.ts";
+import { type SpecTemplate, templateHash } from "../resources/statefulset.ts";
+import { isHibernating } from "./hibernation.ts";
 import { explainHeldInPlace, isLost } from "./volumes.ts";
 
 /**
@@ -32,11 +34,12 @@ export interface Trial {
   readonly spared: readonly string[];
 }
 
-/** Undefined if the desired template has proved itself, or if no other one ever has. */
+/** Undefined if the desired template has proved itself, if no other one ever has, or if it needs no trial. */
 export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): Trial | undefined {
   const { provenTemplates, recentCutoff, cluster } = observed;
   if (Object.keys(provenTemplates).every((set) => provenHash(set, observed) === desiredHash(set, observed)))
     return undefined;
+  if (isUpgradedWhileStopped(observed)) return undefined;
   // Ignore a pod that the spec no longer has and whose PVC is unbound, as in a misspelled zone. It may never start, and
   // it is removed only once members respond, for which they may need the new template.
   const isLeftover = ({ pod, claim }: NodeView): boolean =>
@@ -77,6 +80,21 @@ export function findTrial(observed: ObservedState, nodes: readonly NodeView[]): 
     .filter((node) => !node.isReady && unreadySince(node.object!) > recentCutoff && isNeeded(node, nodes))
     .map(({ pod }) => pod);
   return { canaries, mayCreateCanary, hasVacancy: vacant.length > 0, isUndisturbed: exposed === 0, spared };
+}
+
+/**
+ * Whether the image has changed while all pods were stopped. They then all resume with it, which is the only way to
+ * upgrade between versions that cannot run side by side.
+ */
+function isUpgradedWhileStopped(observed: ObservedState): boolean {
+  const { cluster, pods, templates, provenTemplates } = observed;
+  const imageOf = (source: SpecTemplate | undefined): string | undefined =>
+    source?.template.spec?.containers[0]?.image;
+  return (
+    (isHibernating(observed) || wasHibernated(cluster)) &&
+    pods.every((pod) => templateHash(pod) === desiredHash(statefulSetOf(pod) ?? "", observed)) &&
+    Object.entries(provenTemplates).some(([set, proven]) => imageOf(proven) !== imageOf(templates.get(set)))
+  );
 }
 
 /**

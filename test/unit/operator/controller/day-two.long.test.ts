@@ -43,6 +43,16 @@ describe("operator: a running cluster", () => {
     expect(list("Event").filter(({ type }) => type === "Warning")).to.deep.equal([]);
   });
 
+  it("resumes with a new image on all pods at once, and never starts the old one again", async () => {
+    harness.change({ hibernated: true });
+    await harness.until("it is hibernated", () => harness.condition("Hibernated")?.status === "True");
+    const started: string[] = [];
+    harness.pods.waitingReasonFor = (image) => void started.push(image);
+    harness.change({ hibernated: false, image: "example/dynamokv:2" });
+    await harness.untilReady();
+    expect(started).to.deep.equal(Array(3).fill("example/dynamokv:2"));
+  });
+
   it("adds inherited metadata to every object, and removes it again", async () => {
     const kinds = [
       "StatefulSet",
