@@ -1204,8 +1204,9 @@ spec:
                     topologySpreadConstraints:
                       type: array
                       description: >-
-                        As in a pod spec. Replaces the default, which prefers distinct hosts. labelSelector defaults to
-                        the pods of this cluster.
+                        As in a pod spec. Replaces the default, an even spread over the hosts that is required for pods
+                        without a volume and preferred for the others. labelSelector defaults to the pods of this
+                        cluster.
                       maxItems: 8
                       items:
                         type: object

@@ -7,6 +7,7 @@ import type {
   V1PersistentVolume,
   V1PersistentVolumeClaim,
 } from "@kubernetes/client-node";
+import { HOST_NAME_LABEL } from "../api/v1beta1/annotations.ts";
 import { ApiError, isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import { acceptsNewPod, hostRequirements, matchesHost } from "../observe/hosts.ts";
@@ -179,8 +180,6 @@ function getPinnedHosts({ spec }: V1PersistentVolume, { metadata }: V1Persistent
   );
   return byTerm.some((hosts) => hosts.length === 0) ? [] : byTerm.flat();
 }
-
-const HOST_NAME_LABEL = "kubernetes.io/hostname";
 
 /** Stuck objects tend to share their cause, and each one costs a request per reconcile. */
 const MAX_DIAGNOSED = 3;

@@ -16,6 +16,7 @@ import {
   DECOMMISSIONED_ANNOTATION,
   HIBERNATED_PODS,
   LAYOUT_ANNOTATION,
+  SPREAD_REQUIRED,
   TEMPLATE_HASH,
 } from "../api/v1beta1/annotations.ts";
 import { type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
@@ -259,6 +260,13 @@ function findNodeProblem(
   const problem = findPodProblem(pod, warnings, claimWarning);
   if (problem === undefined || reports.some((each) => each.responded && each.pod === pod.metadata?.name))
     return problem;
+  if (
+    problem.message.includes("topology spread") &&
+    pod.metadata?.annotations?.[SPREAD_REQUIRED] !== undefined
+  ) {
+    const hint = "Make room on the hosts that have the fewest pods, or set pod.topologySpreadConstraints: []";
+    return { ...problem, message: `${problem.message.replace(/\.$/, "")}. ${hint}` };
+  }
   if (!problem.message.includes("PersistentVolumeClaim"))
     return { ...problem, message: problem.message + adviseOnHost(pod) };
   const hint = `For details, run \`kubectl describe pvc ${claimName(pod.metadata!.name!)}\``;

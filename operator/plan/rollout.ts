@@ -1,10 +1,12 @@
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
 import { RESTARTED_AT } from "../api/v1beta1/annotations.ts";
 import { latestRing, peerReplicas, readOwners, resolveMemberships } from "../observe/members.ts";
+import { isPastSettling } from "../observe/pod-problems.ts";
 import {
   describeFault,
   isIsolated,
   isRunning,
+  isUnbound,
   type NodeView,
   decommissionedNodeId,
   type ObservedState,
@@ -13,6 +15,7 @@ import {
   unreadySince,
   describeUnhealthy,
 } from "../observe/state.ts";
+import { isSpreadRequired } from "../resources/spread.ts";
 import { findTemplateBlocker, findTrial, hasProvenTemplate } from "./canary.ts";
 import { hasSingleReplica, isKnownEmpty, explainReplicationRisk } from "./data-safety.ts";
 import { isOutdated, outdatedNodes } from "./pods.ts";
@@ -159,6 +162,26 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
       findTemplateBlocker(node, trial, observed) === undefined,
   );
   return broken === undefined ? undefined : restartStep([broken], "delete", outdated);
+}
+
+/**
+ * Recreates a pod that has a volume and cannot be scheduled, if it was created while its StatefulSet required the pods
+ * to spread (operator/resources/spread.ts).
+ */
+export function dropSpreadStep(
+  { statefulSets, now }: ObservedState,
+  nodes: readonly NodeView[],
+): Step | undefined {
+  const stuck = nodes.find((node) => {
+    const { object, claim, problem } = node;
+    if (problem?.reason !== "Unschedulable" || !isSpreadRequired(object)) return false;
+    if (claim === undefined || isUnbound(claim) || isVolumeTerminating(node)) return false;
+    const set = statefulSets.find(({ metadata }) => metadata?.name === statefulSetOf(object!));
+    return !isSpreadRequired(set?.spec?.template) && isPastSettling(object!.metadata?.creationTimestamp, now);
+  });
+  if (stuck === undefined) return undefined;
+  const message = `recreating ${stuck.pod} so that it may share a host, because it must run where its volume is`;
+  return { ...restartStep([stuck], "delete", [stuck]), message };
 }
 
 /**

@@ -31,7 +31,12 @@ import {
   TLS_CLIENT_PORT,
 } from "../../common/api/deployment.ts";
 import { parseQuantity } from "../api/quantity.ts";
-import { TEMPLATE_HASH, TOPOLOGY_ZONE_LABEL, ZONE_LABEL } from "../api/v1beta1/annotations.ts";
+import {
+  HOST_NAME_LABEL,
+  TEMPLATE_HASH,
+  TOPOLOGY_ZONE_LABEL,
+  ZONE_LABEL,
+} from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import {
   DATA_VOLUME,
@@ -271,12 +276,12 @@ function tlsEnv(cluster: DynamoCluster): V1EnvVar[] {
   ];
 }
 
-/** Prefers distinct hosts unless the user specifies other constraints. */
+/** Prefers distinct hosts unless the user specifies other constraints. For new volumes, spread.ts requires them. */
 function spreadConstraints(cluster: DynamoCluster): V1TopologySpreadConstraint[] {
   const labelSelector = { matchLabels: { ...selectorLabels(cluster) } };
   const preferred = {
     maxSkew: 1,
-    topologyKey: "kubernetes.io/hostname",
+    topologyKey: HOST_NAME_LABEL,
     whenUnsatisfiable: "ScheduleAnyway",
   };
   const constraints = podOverrides(cluster).topologySpreadConstraints ?? [preferred];

@@ -8,6 +8,7 @@ import type {
   V1ServiceAccount,
   V1StatefulSet,
 } from "@kubernetes/client-node";
+import { LOST_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { decommissionedNodeId, isUnbound, type ObservedState, wasHibernated } from "../observe/state.ts";
 import { configMap } from "./config-map.ts";
@@ -72,6 +73,7 @@ export function desiredObjects(
     | "provenTemplates"
     | "pods"
     | "claims"
+    | "lostClaims"
     | "areClientsBlocked"
     | "isRestoring"
     | "backupBlocker"
@@ -91,6 +93,7 @@ export function desiredObjects(
       template,
       live,
       orphanedPods: countFormerPods(share, observed),
+      requiresSpread: shouldRequireSpread(share, observed),
     });
   });
   // The template of a new zone is as proven as the others.
@@ -115,6 +118,31 @@ export function desiredObjects(
     ...sets,
     ...(backups === undefined ? [] : [backups]),
   ];
+}
+
+/** Whether some pod of this StatefulSet needs a volume, and none that has one is waiting for a host (spread.ts). */
+function shouldRequireSpread(
+  { statefulSet: name, nodes }: ZoneShare,
+  {
+    cluster,
+    pods,
+    claims,
+    lostClaims = [],
+  }: Pick<ObservedState, "cluster" | "pods" | "claims" | "lostClaims">,
+): boolean {
+  if (cluster.spec.pod.topologySpreadConstraints !== undefined) return false;
+  const withVolume = claims
+    .filter((claim) => !isUnbound(claim) && claim.metadata!.deletionTimestamp === undefined)
+    .filter(
+      ({ metadata }) =>
+        !lostClaims.includes(metadata!.name!) && metadata!.annotations?.[LOST_ANNOTATION] !== "true",
+    )
+    .flatMap(({ metadata }) => ordinalIn(claimName(name), metadata!.name!) ?? [])
+    .filter((ordinal) => ordinal < nodes);
+  const scheduled = pods
+    .filter(({ metadata, spec }) => spec?.nodeName !== undefined && metadata!.deletionTimestamp === undefined)
+    .map(({ metadata }) => ordinalIn(name, metadata!.name!));
+  return withVolume.length < nodes && withVolume.every((ordinal) => scheduled.includes(ordinal));
 }
 
 /** The spec has no count for a retired zone, whose volumes may hold the only copies of the ring. */

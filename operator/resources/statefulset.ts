@@ -29,6 +29,7 @@ import {
   type ZoneSources,
 } from "./metadata.ts";
 import { podTemplate, type PodTemplateInput } from "./pod.ts";
+import { withoutRequiredSpread, withRequiredSpread } from "./spread.ts";
 
 /**
  * Builds the StatefulSet of one zone.
@@ -45,14 +46,17 @@ export interface StatefulSetInput {
   readonly live: V1StatefulSet | undefined;
   /** Number of pods that a deleted StatefulSet had. They may include members, whatever the current size is. */
   readonly orphanedPods?: number;
+  readonly requiresSpread?: boolean;
 }
 
 export function statefulSet(
   cluster: DynamoCluster,
-  { share, template, live, orphanedPods = 0 }: StatefulSetInput,
+  { share, template, live, orphanedPods = 0, requiresSpread = false }: StatefulSetInput,
 ): V1StatefulSet {
   const { zone } = share;
-  const { metadata } = template.template;
+  const { metadata, spec } = requiresSpread
+    ? withRequiredSpread(template.template, cluster)
+    : template.template;
   // A template cannot be rebuilt from its pod, which admission has changed, so each pod carries a copy.
   const annotations = { ...metadata?.annotations, ...saveTemplates({ [share.statefulSet]: template }) };
   return {
@@ -72,7 +76,7 @@ export function statefulSet(
       selector: {
         matchLabels: { ...selectorLabels(cluster), ...(zone === "" ? {} : { [ZONE_LABEL]: zone }) },
       },
-      template: { ...template.template, metadata: { ...metadata, annotations } },
+      template: { metadata: { ...metadata, annotations }, spec: spec! },
       volumeClaimTemplates: [claimTemplate(cluster, live)],
     },
   };
@@ -158,7 +162,10 @@ function savedTemplates(object: V1ConfigMap | V1Pod | undefined): ProvenTemplate
 
 function liveTemplate({ metadata, spec }: V1StatefulSet): SpecTemplate {
   const { [PROVEN_TEMPLATES]: _copy, ...annotations } = spec!.template.metadata?.annotations ?? {};
-  const template = { ...spec!.template, metadata: { ...spec!.template.metadata, annotations } };
+  const template = withoutRequiredSpread({
+    ...spec!.template,
+    metadata: { ...spec!.template.metadata, annotations },
+  });
   return { template, specHash: metadata?.annotations?.[SPEC_HASH] ?? "" };
 }
 

@@ -1,5 +1,7 @@
+import { HOST_NAME_LABEL } from "../api/v1beta1/annotations.ts";
 import { readOwners } from "../observe/members.ts";
-import { type NodeView, quorumsInUse } from "../observe/state.ts";
+import { type NodeView, type ObservedState, quorumsInUse, statefulSetOf } from "../observe/state.ts";
+import { claimName, zoneShares } from "../resources/metadata.ts";
 import type { ClusterSummary } from "./cluster-summary.ts";
 
 /** Finds choices that work, but give less than their author probably expects. They make up `status.advice`. */
@@ -31,7 +33,7 @@ function checkQuorums({ observed, nodes, ring }: ClusterSummary): Advice | undef
   return { reason: "ReadsMayBeStale", message };
 }
 
-function checkHosts({ ring, nodes }: ClusterSummary): Advice | undefined {
+function checkHosts({ observed, ring, nodes }: ClusterSummary): Advice | undefined {
   if (ring === undefined) return undefined;
   const byId = new Map(nodes.map((node) => [node.report?.status.node.id, node]));
   const hostOf = (node: NodeView): string | undefined => node.object?.spec?.nodeName;
@@ -40,13 +42,36 @@ function checkHosts({ ring, nodes }: ClusterSummary): Advice | undefined {
     const hosts = replicas.flatMap((node) => hostOf(node) ?? []);
     const host = hosts.find((each, index) => hosts.indexOf(each) !== index);
     if (host === undefined) continue;
-    const pods = nodes.filter((node) => hostOf(node) === host).map(({ pod }) => pod);
+    const sharing = nodes.filter((node) => hostOf(node) === host);
     const message =
-      `${pods.join(", ")} run on host ${host}, so its failure takes several replicas of some keys with it. To ` +
-      "require distinct hosts, set whenUnsatisfiable: DoNotSchedule in pod.topologySpreadConstraints";
+      `${sharing.map(({ pod }) => pod).join(", ")} run on host ${host}, so its failure takes several replicas of ` +
+      `some keys with it. ${explainSeparation(sharing.at(-1)!, observed)}`;
     return { reason: "SharedHost", message };
   }
   return undefined;
+}
+
+/**
+ * A constraint would keep a pod from its local volume, so such a pod moves by getting a new one. The rollout deletes
+ * the old volume only once the other replicas are complete. Without `minDomains`, pods that share the only host satisfy
+ * the constraint, and an autoscaler adds none.
+ */
+function explainSeparation({ pod, object }: NodeView, { cluster }: ObservedState): string {
+  const kubectl = `kubectl -n ${cluster.metadata.namespace}`;
+  const minDomains = Math.max(...zoneShares(cluster).map(({ nodes }) => nodes));
+  const constraint = {
+    topologyKey: HOST_NAME_LABEL,
+    maxSkew: 1,
+    minDomains,
+    whenUnsatisfiable: "DoNotSchedule",
+  };
+  const quorum = cluster.spec.replication.writeQuorum > 1 ? "" : "raise writeQuorum, ";
+  return (
+    `If their volumes are local, ${quorum}add a host unless one is free, and give ${pod} a new volume: ` +
+    `\`${kubectl} delete pvc ${claimName(pod)} --wait=false && ` +
+    `${kubectl} rollout restart statefulset ${statefulSetOf(object!)}\`. Otherwise require a host for each pod, ` +
+    `which an autoscaler then adds, with pod.topologySpreadConstraints: ${JSON.stringify([constraint])}`
+  );
 }
 
 function checkHostZones({

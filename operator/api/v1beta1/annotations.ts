@@ -32,6 +32,10 @@ export const HIBERNATED_PODS = "dynamokv.io/hibernated-pods";
 export const INHERITED_KEYS = "dynamokv.io/inherited-keys";
 /** Pod templates as JSON: on the ConfigMap the last ones that are known to work, and on a pod its own. */
 export const PROVEN_TEMPLATES = "dynamokv.io/proven-templates";
+/** Set on a pod template, and so on its pods, while the operator requires them to spread over the hosts. */
+export const SPREAD_REQUIRED = "dynamokv.io/spread-required";
+/** The label with the name of a host. */
+export const HOST_NAME_LABEL = "kubernetes.io/hostname";
 /** Set on a PVC once its node has a ring. The value lists the immutable fields of the spec. */
 export const LAYOUT_ANNOTATION = "dynamokv.io/layout";
 /** The zone of a host, as Kubernetes labels it, and the default of `topologyKey`. */

@@ -199,7 +199,9 @@ describe("operator: conditions that must not stay True", () => {
       return statusOf({ ...healthy, pods }).advice?.[0];
     };
     expect(on("a", "b", "c")).to.equal(undefined);
-    expect(on("a", "b", "a")?.message).to.include("demo-0, demo-2 run on host a");
+    expect(on("a", "b", "a")?.message)
+      .to.include("demo-0, demo-2 run on host a")
+      .and.match(/local, .*delete pvc data-demo-2 .*Otherwise .*"minDomains":3/);
   });
 
   it("reports a zone whose failure would cost a quorum", () => {
