@@ -85,7 +85,6 @@ describe("kubernetes: the chart", function () {
         .filter(({ kind, metadata }) => kind.endsWith("Binding") && !metadata.name.endsWith("-lease"))
         .map(({ kind, metadata }) => `${kind} ${metadata.namespace}`);
     expect(await bindings("watchNamespaces={a,b}")).to.deep.equal(["RoleBinding a", "RoleBinding b"]);
-    expect(await bindings("scope=namespace"), "the value of earlier charts").to.deep.equal(["RoleBinding n"]);
     const kinds = (await render("--set", "watchNamespaces={n},crds.install=false")).map(({ kind }) => kind);
     expect(kinds).to.not.include("ClusterRole");
   });
@@ -145,7 +144,7 @@ describe("kubernetes: the chart", function () {
   });
 
   for (const [what, value] of [
-    ["an unknown scope", "scope=planet"],
+    ["a leftover scope, because ignoring it would widen the operator's rights", "scope=namespace"],
     ["an unknown log level", "logLevel=loud"],
     ["an unknown value", "imagine.repository=x"],
   ] as const) {

@@ -8,16 +8,12 @@ work without the values that were added since, and contain the defaults of those
 {{- end -}}
 
 {{- define "dynamokv.serviceAccount" -}}
-{{- (.Values.serviceAccount).existing | default (include "dynamokv.name" .) -}}
+{{- .Values.serviceAccount.existing | default (include "dynamokv.name" .) -}}
 {{- end -}}
 
 {{- /* A comma-separated list, or nothing for all namespaces. */ -}}
 {{- define "dynamokv.watchNamespaces" -}}
-{{- if .Values.watchNamespaces -}}
 {{ join "," .Values.watchNamespaces }}
-{{- else if eq (toString .Values.scope) "namespace" -}}
-{{ .Release.Namespace }}
-{{- end -}}
 {{- end -}}
 
 {{- /*
