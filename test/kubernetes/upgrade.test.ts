@@ -1,10 +1,4 @@
-/**
- * Upgrades from an earlier chart, in each of the usual ways, while a cluster runs in the operator's namespace,
- * where that chart's notes created it. previous-chart.tgz is the output of `helm package` for that chart,
- * with the CRDs of the first release except for the field access.passwordGraceSeconds.
- *
- * The earlier release runs the current image, unless DYNAMOKV_TEST_IMAGE_PREVIOUS names the one of its time.
- */
+/** Upgrades from the chart and the image of an earlier commit, which harness/with-cluster.sh provides. */
 import type { V1Deployment, V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
@@ -12,6 +6,7 @@ import {
   installOperator,
   nextTestImage,
   projectFile,
+  requireEnv,
   testImage,
   uninstallOperator,
 } from "../support/kubectl/installed-operator.ts";
@@ -19,15 +14,96 @@ import { helm, kubectl } from "../support/kubectl/kubectl.ts";
 import { QUICK_STOP } from "./harness/quick-stop.ts";
 import { TestNamespace } from "../support/kubectl/test-namespace.ts";
 import { until } from "../support/kubectl/until.ts";
+import { LoadPod } from "./workload/pods.ts";
 
 const CHART = projectFile("charts/dynamokv");
-const PREVIOUS_CHART = projectFile("test/kubernetes/previous-chart.tgz");
+const previousChart = (): string => requireEnv("DYNAMOKV_TEST_CHART_PREVIOUS");
+const previousImage = (): string => requireEnv("DYNAMOKV_TEST_IMAGE_PREVIOUS");
 
+describe("kubernetes: upgrading the operator and the nodes", function () {
+  this.timeout(400_000);
+  const namespace = new TestNamespace("upgrade-nodes");
+  const listPods = (): Promise<readonly V1Pod[]> =>
+    namespace.listByLabels<V1Pod>("pods", "app.kubernetes.io/component=node");
+  const inNode = async (...args: string[]): Promise<string> =>
+    (await namespace.kubectl(["exec", "demo-0", "--", "dynamokv", ...args])).trim();
+
+  /** The pods share one host, as the previous operator allowed, and their volumes keep them there. */
+  beforeEach(async () => {
+    await uninstallOperator();
+    await Promise.all([
+      installOperator({ chart: previousChart(), image: previousImage() }),
+      namespace.create(),
+    ]);
+    await kubectl(["cordon", "host-b", "host-c"]);
+    try {
+      await namespace.applyCluster("demo", { size: 3, storage: { reclaimPolicy: "Delete" } });
+      await namespace.untilSettled("demo", 120_000);
+    } finally {
+      await kubectl(["uncordon", "host-b", "host-c"]);
+    }
+    await inNode("put", "greetings", "first", "hi");
+    await inNode("put", "greetings", "first", "hello");
+  });
+
+  afterEach(() => namespace.delete());
+  after(() => installOperator());
+
+  async function expectUpgraded(): Promise<void> {
+    await namespace.untilSettled("demo", 240_000);
+    const pods = (await listPods()).map(({ spec, status }) => [
+      spec!.containers[0]!.image,
+      spec!.nodeName,
+      status!.containerStatuses![0]!.restartCount,
+    ]);
+    expect(pods).to.deep.equal(Array.from({ length: 3 }, () => [testImage(), "host-a", 0]));
+    expect(await inNode("get", "greetings", "first")).to.equal("hello");
+  }
+
+  it("fails no call in a rolling upgrade, and keeps pods running that share a host", async () => {
+    const uids = async (): Promise<unknown[]> => (await listPods()).map(({ metadata }) => metadata!.uid);
+    const before = await uids();
+    const load = new LoadPod(namespace);
+    await load.start("demo", { isPlanned: true });
+    await installOperator();
+    await namespace.untilCondition("demo", "RequiresUpdate", "True", 60_000);
+    await namespace.untilSettled("demo", 30_000);
+    expect(await uids(), "the new operator restarts no node").to.deep.equal(before);
+    await namespace.patchCluster("demo", { update: { policy: "Automatic" } });
+    await expectUpgraded();
+    const { puts, gets, slowestMs, failures, lost } = await load.stop();
+    process.stdout.write(`      ${puts} puts, ${gets} gets, slowest ${slowestMs} ms\n`);
+    expect({ failures, lost }).to.deep.equal({ failures: [], lost: [] });
+  });
+
+  it("starts all nodes with the new image after hibernation", async () => {
+    await namespace.patchCluster("demo", { hibernated: true });
+    await namespace.kubectl(["wait", "dyn/demo", "--for=condition=Hibernated", "--timeout=50s"]);
+    await installOperator();
+    await namespace.patchCluster("demo", { image: testImage() });
+    const hasImage = `--for=jsonpath={.spec.template.spec.containers[0].image}=${testImage()}`;
+    await namespace.kubectl([
+      "wait",
+      "statefulset",
+      "--selector=dynamokv.io/cluster=demo",
+      hasImage,
+      "--timeout=50s",
+    ]);
+    await namespace.patchCluster("demo", { hibernated: false });
+    const first = await until("all pods exist", 60_000, async () => {
+      const pods = await listPods();
+      return pods.length === 3 ? pods : undefined;
+    });
+    expect(first.map(({ spec }) => spec!.containers[0]!.image)).to.deep.equal(Array(3).fill(testImage()));
+    await expectUpgraded();
+  });
+});
+
+/** In each of the usual ways, while a cluster runs in the operator's namespace. Both charts run the current image. */
 describe("kubernetes: upgrading the chart", function () {
   this.timeout(240_000);
   const namespace = new TestNamespace("upgrade");
   const release = ["--namespace", namespace.name];
-  const previousImage = process.env["DYNAMOKV_TEST_IMAGE_PREVIOUS"];
   const inNode = (...args: string[]): Promise<string> =>
     namespace.kubectl(["exec", "demo-0", "--", "dynamokv", ...args]);
   const nodeUid = async (): Promise<unknown> => (await namespace.get<V1Pod>("pod", "demo-0"))?.metadata?.uid;
@@ -43,17 +119,16 @@ describe("kubernetes: upgrading the chart", function () {
     ];
   }
 
-  function installPrevious(scope: string, ...options: string[]): Promise<string> {
-    const values = [...imageValues(previousImage ?? testImage()), "--set", `scope=${scope}`];
+  function installPrevious(...options: string[]): Promise<string> {
     return helm([
       "upgrade",
       "--install",
       "dynamokv",
-      PREVIOUS_CHART,
+      previousChart(),
       ...release,
       "--take-ownership",
       "--reset-values",
-      ...values,
+      ...imageValues(testImage()),
       ...options,
     ]);
   }
@@ -68,7 +143,7 @@ describe("kubernetes: upgrading the chart", function () {
     const { image, env } = spec!.template.spec!.containers[0]!;
     expect(image).to.equal(nextTestImage());
     expect(env!.find(({ name }) => name === "DYNAMOKV_WATCH_NAMESPACE")!.value ?? "").to.equal(watched);
-    // The earlier CRD would drop this field.
+    // Only an operator that accepts the CRDs reports the new generation as Ready.
     await namespace.patchCluster("demo", {
       access: { passwordGraceSeconds: (await namespace.cluster("demo")).metadata.generation },
     });
@@ -78,9 +153,7 @@ describe("kubernetes: upgrading the chart", function () {
 
   before(async () => {
     await Promise.all([uninstallOperator(), namespace.create()]);
-    if (previousImage !== undefined) await installPrevious("cluster", "--wait");
-    else
-      await installOperator({ namespace: namespace.name, values: [`watchNamespaces={${namespace.name}}`] });
+    await installOperator({ namespace: namespace.name, values: [`watchNamespaces={${namespace.name}}`] });
     const replication = { factor: 1, readQuorum: 1, writeQuorum: 1 };
     await namespace.applyCluster("demo", { size: 1, partitions: 8, replication, pod: QUICK_STOP });
     await namespace.untilSettled("demo", 120_000);
@@ -102,30 +175,35 @@ describe("kubernetes: upgrading the chart", function () {
   });
 
   it("works with --atomic, which replaces a CRD that the operator reports as outdated", async () => {
-    await installPrevious("cluster");
-    if (previousImage === undefined) {
-      const message = await until("the CRD is reported", 90_000, async () => {
-        const { status } = await namespace.cluster("demo");
-        return status?.conditions?.find(
-          ({ type, reason }) => type === "Reconciled" && reason === "CRDOutdated",
-        )?.message;
-      });
-      expect(message).to.contain("the CRD of DynamoCluster is older than the operator");
-    }
+    await installPrevious();
+    const message = await until("the CRD is reported", 90_000, async () => {
+      const { status } = await namespace.cluster("demo");
+      return status?.conditions?.find(({ type, reason }) => type === "Reconciled" && reason === "CRDOutdated")
+        ?.message;
+    });
+    expect(message).to.contain("the CRD of DynamoCluster is older than the operator");
     await upgrade("--atomic", "--timeout=100s");
     await expectUpgraded("");
   });
 
   for (const option of ["--reuse-values", "--reset-then-reuse-values"]) {
     it(`works with ${option}, which keeps a release confined to its namespace`, async () => {
-      await installPrevious("namespace");
+      await installPrevious("--set", `watchNamespaces={${namespace.name}}`);
       await upgrade(option);
       await expectUpgraded(namespace.name);
     });
   }
 
+  it("refuses a leftover scope, until it is replaced with watchNamespaces", async () => {
+    await installPrevious("--set", "scope=namespace");
+    for (const option of ["--reuse-values", "--reset-then-reuse-values"])
+      expect(await upgrade(option).catch(String)).to.match(/specifications of the schema.*scope/s);
+    await upgrade("--reset-values", "--set", `watchNamespaces={${namespace.name}}`);
+    await expectUpgraded(namespace.name);
+  });
+
   it("works without options", async () => {
-    await installPrevious("cluster");
+    await installPrevious();
     await upgrade();
     await expectUpgraded("");
   });
@@ -133,7 +211,7 @@ describe("kubernetes: upgrading the chart", function () {
   it("works with helm template and kubectl apply, and the data is still there", async () => {
     await uninstallOperator(namespace.name);
     for (const [chart, image] of [
-      [PREVIOUS_CHART, previousImage ?? testImage()],
+      [previousChart(), testImage()],
       [CHART, nextTestImage()],
     ] as const) {
       const input = await helm([

@@ -11,6 +11,8 @@
 # - KUBECONFIG, and a PATH with kubectl and helm, and skaffold if build.sh has built it
 # - DYNAMOKV_TEST_IMAGE and DYNAMOKV_TEST_IMAGE_NEXT
 # - DYNAMOKV_TEST_REGISTRY: a registry that tests can push to and the hosts can pull from
+# - DYNAMOKV_TEST_IMAGE_PREVIOUS and DYNAMOKV_TEST_CHART_PREVIOUS, if the command names upgrade.test.ts: the image and
+#   the chart of the commit UPGRADE_FROM (disposable clusters only)
 # - DYNAMOKV_TEST_FAULT: a program that kills and restarts hosts and the API server (disposable clusters only)
 # - DYNAMOKV_TEST_FIXTURES: the directory prepared by fixtures.sh. Set it to the empty string to skip that step.
 DYNAMOKV_TEST_FIXTURES=${DYNAMOKV_TEST_FIXTURES-$("$(dirname "$0")/fixtures.sh")} || exit
@@ -45,6 +47,15 @@ trap 'exit 130' INT TERM
 "$HARNESS/build-image.sh" dynamokv:test
 in_each_worker "$HARNESS/up.sh"
 in_each_worker "$HARNESS/image.sh" dynamokv:test next
+if [[ "$*" == *upgrade.test.ts* ]]; then
+  previous=$BUILT/previous
+  rm -rf "$previous" && mkdir "$previous"
+  git -C "$PROJECT" archive "${UPGRADE_FROM:-2d22a09a}" | tar -x -C "$previous" ||
+    fail "the upgrade test needs the Git history; in a shallow clone, run: git fetch --unshallow"
+  "$HARNESS/build-image.sh" dynamokv:previous "$previous"
+  in_each_worker "$HARNESS/image.sh" dynamokv:previous
+  export DYNAMOKV_TEST_IMAGE_PREVIOUS=localhost/dynamokv:previous DYNAMOKV_TEST_CHART_PREVIOUS=$previous/charts/dynamokv
+fi
 export DYNAMOKV_TEST_IMAGE=localhost/dynamokv:test DYNAMOKV_TEST_IMAGE_NEXT=localhost/dynamokv:next
 export DYNAMOKV_TEST_REGISTRY=$REGISTRY CONTAINERS_REGISTRIES_CONF=$DIR/conf/registries.conf
 DYNAMOKV_TEST_BUILD_OPTIONS=$(build_options | tr '\n' ' ')

@@ -33,6 +33,7 @@ export function faultProgram(): string | undefined {
 }
 
 export interface OperatorValues {
+  readonly chart?: string;
   readonly image?: string;
   readonly replicas?: number;
   readonly namespace?: string;
@@ -42,6 +43,7 @@ export interface OperatorValues {
 
 /** Installs or upgrades the operator and resolves when it is ready. */
 export async function installOperator({
+  chart = projectFile("charts/dynamokv"),
   image = testImage(),
   replicas = 1,
   namespace = OPERATOR_NAMESPACE,
@@ -52,7 +54,7 @@ export async function installOperator({
     "upgrade",
     "--install",
     RELEASE,
-    projectFile("charts/dynamokv"),
+    chart,
     "--namespace",
     namespace,
     "--create-namespace",
