@@ -3,6 +3,7 @@ import { type AdminClient, callAnyMember } from "../../client/admin.ts";
 import { DynamoError } from "../../client/errors.ts";
 import type { BucketSettings } from "../../common/api/admin.ts";
 import type { AccessRules } from "../../common/api/auth.ts";
+import { isRedisDatabase } from "../../common/api/http.ts";
 import { updateAcl } from "../acl.ts";
 import { type CliIo, UsageError } from "../io.ts";
 import { onOneLine } from "../names.ts";
@@ -31,11 +32,17 @@ interface Target {
  * some of its own keys.
  */
 export async function restoreBucketSettings(
-  backedUp: readonly BucketSettings[],
+  inBackup: readonly BucketSettings[],
   current: readonly BucketSettings[],
   { admins, hasCredentials, bucket: selected, bucketSettings, dryRun }: Target,
   io: CliIo,
 ): Promise<{ bucketsConfigured: number; bucketsDiffering: number; restoreQuotas: () => Promise<void> }> {
+  const backedUp = inBackup.map((settings) => {
+    const { maxAgeSeconds, ...others } = settings;
+    if (maxAgeSeconds === undefined || !isRedisDatabase(settings.name)) return settings;
+    io.err(`The maximum age of ${settings.name} is left out, because a Redis database cannot have one.\n`);
+    return others;
+  });
   const unlimited = withoutQuotas(backedUp);
   // The operator, which passes --no-bucket-settings, also sets quotas only after the restore.
   const [wanted, actual] = bucketSettings ? [backedUp, current] : [unlimited, withoutQuotas(current)];

@@ -209,6 +209,15 @@ describe("dynamokv backup and restore", () => {
     expect(err).to.include("Bucket sessions has different settings").and.not.to.include("same");
   });
 
+  it("leaves out the maximum age that a backup has for a Redis database", async () => {
+    const { store, run } = await storeWithKeys();
+    await store.setBuckets([{ name: "redis.0", ttlSeconds: 60, maxAgeSeconds: 600 }]);
+    await run("backup", "--to", location);
+    await store.setBuckets([{ name: "redis.0", ttlSeconds: 60 }]);
+    const { err } = await run("restore", "--from", location);
+    expect(err).to.include("maximum age of redis.0 is left out").and.not.to.include("different settings");
+  });
+
   it("rerunning a failed restore checks every key again, even if the restored keys were lost", async () => {
     const [from, to] = [await storeWithKeys(), await stores.start()];
     await from.run("backup", "--to", location);
