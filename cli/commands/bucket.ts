@@ -190,7 +190,7 @@ function formatQuotas({ quotaBytes, quotaKeys }: Pick<BucketSettings, "quotaByte
 
 const setHelp = `
 Settings apply to future puts, and existing values are not changed. A put can override --ttl, but is refused if it
-asks to outlive --max-age. Redis commands, restores and imports are not limited.
+asks to outlive --max-age. Restores and imports are not limited. A Redis database takes no --max-age.
 On Kubernetes, set spec.buckets of the DynamoCluster instead, because the operator reverts other changes.
 A bucket's kind is no setting, but follows from its name: NAME.doc has documents, NAME.lww and redis.N have
 last-write-wins values, and any other has values with siblings. To change it, see \`dynamokv import --help\`.

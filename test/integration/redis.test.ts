@@ -94,18 +94,10 @@ describe("Redis clients", () => {
       expect(shortest![1]).to.deep.equal([null, 1]);
     });
 
-    it("are not limited by the bucket's maximum age, as a put over HTTP is", async () => {
-      expectCode(await harness.cli(1, ["bucket", "set", "redis.8", "--max-age", "1d"]), 0);
-      const client = connect(portOf(1), { db: 8 });
-      await client.set("set", "1", "EX", 999_999);
-      await client.set("created", "1", "EX", 999_999, "NX");
-      await client.setex("moving", 999_999, "1");
-      await client.rename("moving", "moved");
-      for (const key of ["set", "created", "moved"]) expect(await client.ttl(key), key).to.be.above(900_000);
-      await client.persist("moved");
-      await client.rename("moved", "kept");
-      expect(await storedExpiryMs("kept")).to.equal(undefined);
-      expect((await fetch(url("set?ttl_s=999999"), { method: "PUT", body: "1" })).status).to.equal(400);
+    it("cannot be given a maximum age, which commands would not keep", async () => {
+      const result = await harness.cli(1, ["bucket", "set", "redis.8", "--max-age", "1d"]);
+      expect(result.code).not.to.equal(0);
+      expect(result.err).to.contain("redis.8 is a Redis database");
     });
 
     it("restart the default with each write, and remove it with PERSIST or INCR", async () => {

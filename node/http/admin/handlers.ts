@@ -8,6 +8,7 @@ import { coreError, isError } from "../../core/errors.ts";
 import { parseNodeId } from "../../core/node-id.ts";
 import type { ChangeResult, DecidedRing, SubmittedSettings } from "../../core/reconfig/changes.ts";
 import { checkBuckets, RingInvalid } from "../../core/ring/document.ts";
+import { isRedisBucket } from "../../core/ring/ring.ts";
 import { HttpError } from "../errors.ts";
 import { withoutEncodingSuffixes } from "../precondition.ts";
 import { addAuditDetails } from "./audit.ts";
@@ -78,7 +79,8 @@ export function createHandlers(
       const ring = status.ring();
       return ring === undefined ? NO_RING_ERROR : { epoch: ring.epoch, buckets: ring.buckets };
     },
-    setBuckets: async (list) => decided(await ringChanges.configure(parseBucketList(list)), {}),
+    setBuckets: async (list) =>
+      decided(await ringChanges.configure(parseBucketList(list, status.ring()?.buckets ?? [])), {}),
     quotas: () => admin.quotas(),
     access: (_params, response) => {
       const { anonymous, users } = access.rules();
@@ -126,11 +128,23 @@ function parseBootstrapParams(request: BootstrapRingRequest): BootstrapParams {
 }
 
 /** The core validates constraints between fields, such as `maxAgeSeconds` and `ttlSeconds`. */
-function parseBucketList({ epoch, buckets }: BucketList): SubmittedSettings {
+function parseBucketList({ epoch, buckets }: BucketList, current: BucketList["buckets"]): SubmittedSettings {
   // Permissions accept such a pattern, but here it would set a quota that limits nothing.
   const pattern = buckets.findIndex(({ name }) => name.endsWith("*"));
   if (pattern >= 0)
     throw invalidBody(`buckets[${pattern}].name: settings apply to one bucket; patterns are not supported`);
+  // A database that already has a maximum age may keep it, or no other bucket's settings could be changed.
+  const limited = buckets.findIndex(
+    ({ name, maxAgeSeconds }) =>
+      maxAgeSeconds !== undefined &&
+      isRedisBucket(name) &&
+      !current.some((each) => each.name === name && each.maxAgeSeconds === maxAgeSeconds),
+  );
+  if (limited >= 0)
+    throw invalidBody(
+      `buckets[${limited}].maxAgeSeconds: ${buckets[limited]!.name} is a Redis database, whose keys live as long as ` +
+        "commands say: remove the maximum age",
+    );
   try {
     return { epoch, buckets: buckets.length === 0 ? [] : checkBuckets(buckets) };
   } catch (error) {

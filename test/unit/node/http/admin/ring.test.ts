@@ -176,6 +176,7 @@ const RING = {
 
 /** Returns the results that the test configures, and records its calls. */
 class ScriptedRing implements Pick<RingAdmin, keyof RingAdmin> {
+  buckets: readonly object[] = [];
   readonly calls: unknown[] = [];
   change: ChangeResult = { kind: "decided", decided: { generation: 0, epoch: 5, hash: "ef" } };
   planned: RingPlan | AdminError = PLAN;
@@ -231,7 +232,7 @@ describe("ring change routes", () => {
       configure: (settings) => changes.configure(settings),
       progress: () => changes.progress(),
     };
-    const status = { ring: () => RING } as unknown as NodeStatus;
+    const status = { ring: () => ({ ...RING, buckets: changes.buckets }) } as unknown as NodeStatus;
     server.on("request", adminApp(SECRET, { ringChanges: forward, status }));
     target.port = (await listen(server, { host: "127.0.0.1", port: 0 })).port;
   });
@@ -363,6 +364,13 @@ describe("ring change routes", () => {
     expect(unauthenticated.status).to.equal(401);
   });
 
+  it("lets a Redis database keep a maximum age that it already has, but not change it", async () => {
+    const redis = { name: "redis.0", ttlSeconds: 2, maxAgeSeconds: 3 };
+    changes.buckets = [redis];
+    expect((await put({ epoch: 7, buckets: [redis, { name: "b", ttlSeconds: 1 }] })).status).to.equal(200);
+    expect((await put({ epoch: 7, buckets: [{ ...redis, maxAgeSeconds: 4 }] })).status).to.equal(400);
+  });
+
   it("names the invalid field in a list of bucket settings", async () => {
     for (const [buckets, pattern] of [
       [[{ name: "a" }, { name: "b", ttlSecond: 60 }], /^buckets\[1\]: unknown field "ttlSecond"/],
@@ -372,6 +380,10 @@ describe("ring change routes", () => {
       ],
       [[{ name: "b", maxAgeSeconds: 9 }], /^buckets\[0\]\.maxAgeSeconds: requires ttlSeconds/],
       [[{ name: "carts-*", quotaKeys: 9 }], /^buckets\[0\]\.name: .* patterns are not supported/],
+      [
+        [{ name: "redis.0", ttlSeconds: 2, maxAgeSeconds: 3 }],
+        /^buckets\[0\]\.maxAgeSeconds: redis\.0 is a Redis database/,
+      ],
       [{}, /^buckets must be an array/],
     ] as const) {
       const response = await put({ epoch: 7, buckets });
