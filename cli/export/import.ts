@@ -6,7 +6,12 @@ import { type Entry, latestExpiry, Sibling } from "../../client/entry.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { namePath, pathSegment } from "../../client/http.ts";
 import { type BucketKey, keyOf } from "../../client/options.ts";
-import { bucketKind, EMPTY_CONTEXT_TOKEN, NO_MAX_AGE } from "../../common/api/http.ts";
+import {
+  bucketKind,
+  EMPTY_CONTEXT_TOKEN,
+  MAX_BATCHED_VALUE_BYTES,
+  NO_MAX_AGE,
+} from "../../common/api/http.ts";
 import { parseExactJson } from "../exact-json.ts";
 import { retryBatch, retryWrite, withRetries } from "../retry.ts";
 import type { KeyLine } from "./lines.ts";
@@ -53,8 +58,6 @@ export interface ImportOptions {
 const BATCH_KEYS = 100;
 /** A batch is sent once its lines reach this size. */
 const BATCH_BYTES = 1024 * 1024;
-/** Larger values are put individually, because the body of a batch is limited to 8 MiB of base64. */
-const MAX_BATCHED_VALUE_BYTES = 2 * 1024 * 1024;
 const CONCURRENT_BATCHES = 3;
 
 /** Imports the keys of an export or a backup. Rejects with the first persistent error. */

@@ -6,6 +6,9 @@ export const CONTEXT_HEADER = "X-Dynamo-Context";
 /** The context of a key without versions. In a bucket that keeps siblings, a write with it replaces nothing. */
 export const EMPTY_CONTEXT_TOKEN = "none";
 
+/** An import puts larger values individually, because the body of a batch is limited to 8 MiB of base64. */
+export const MAX_BATCHED_VALUE_BYTES = 2 * 1024 * 1024;
+
 /** What a bucket stores, and how it treats concurrent writes (docs/concepts/data-model.md). */
 export type BucketKind = "values" | "last-write-wins" | "documents";
 

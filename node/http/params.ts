@@ -21,9 +21,9 @@ import type {
   BucketKey,
   ChangesRequest,
   PageRequest,
-  PutRequest,
   RangeRequest,
   RequestOptions,
+  WriteAttempt,
 } from "../core/coordinator/types.ts";
 import { endOfShard } from "../core/ring/ring.ts";
 import { toStoredName } from "../core/version/item-name.ts";
@@ -345,19 +345,17 @@ const CONTENT_TYPE = new RegExp(`^[\\x20-\\x7e]{1,${MAX_CONTENT_TYPE_LENGTH}}$`)
 const ATTEMPT = /^[1-9][0-9]{0,2}$/;
 const BASE64URL = /^[A-Za-z0-9_-]+$/;
 
-/** The attempt number and stamp of a write. */
-export type RetryHeaders = Pick<PutRequest, "attempt" | "firstSentMs">;
-
-export function parseAttempt(headers: IncomingHttpHeaders): RetryHeaders {
+/** Returns the attempt number and stamp of a write. `sentTimeoutMs` is its `timeout_ms`, or the node's default. */
+export function parseAttempt(headers: IncomingHttpHeaders, sentTimeoutMs: number): WriteAttempt {
   const stamp = headers["x-dynamo-first-sent-ms"] as string | undefined;
   if (stamp === undefined) return parseAttemptNumber(headers);
   const firstSentMs = parseInteger(stamp);
-  if (firstSentMs) return { ...parseAttemptNumber(headers), firstSentMs };
+  if (firstSentMs) return { ...parseAttemptNumber(headers), firstSentMs, sentTimeoutMs };
   const message = `${FIRST_SENT_HEADER} must be a single timestamp, in milliseconds since the Unix epoch`;
   throw new HttpError(400, "invalid_attempt", message);
 }
 
-function parseAttemptNumber(headers: IncomingHttpHeaders): RetryHeaders {
+function parseAttemptNumber(headers: IncomingHttpHeaders): WriteAttempt {
   const attempt = headers["x-dynamo-attempt"] as string | undefined;
   if (attempt === undefined || attempt === "1") return { attempt: 1 };
   if (!ATTEMPT.test(attempt)) {

@@ -72,7 +72,13 @@ describe("cluster: a node that was paused", () => {
       for (const { bucket, method } of writes)
         await abandon(
           paused.client,
-          request(method, `/v1/kv/${bucket}/${method}`, headers, method === "PUT" ? "1" : undefined),
+          // With a shorter timeout, the node would refuse it for its age, whatever has become of its connection.
+          request(
+            method,
+            `/v1/kv/${bucket}/${method}?timeout_ms=45000`,
+            headers,
+            method === "PUT" ? "1" : undefined,
+          ),
         );
       await Promise.all(writes.map(({ bucket, method }) => healthy.put(bucket, method, 2, { pr: 2, pw: 2 })));
       return async () => {

@@ -146,8 +146,8 @@ const RENEWABLE_UNTIL = query(
   "renewable_until_ms",
   "The limit for renewals, as Unix time in milliseconds. It takes precedence over `max_age_s`, and requires `ttl_s` or " +
     "`expires_ms`. A later expiry ends at this limit. 253402300799999 (the end of the year 9999) means no maximum age, " +
-    "and in both parameters, no expiry. It may exceed the bucket's maximum age only in a put with a context or an ETag, " +
-    "or in the put of a document with `expires_ms`.",
+    "and in both parameters, no expiry. It may exceed the bucket's maximum age only to keep the key's limit, " +
+    "in a put with a context or an ETag, or in the put of a document with `expires_ms`.",
   { minimum: 1 },
 );
 const MODIFIED = query(
@@ -177,8 +177,8 @@ const FIRST_SENT: Parameter = {
   ...header(
     FIRST_SENT_HEADER,
     "When the first attempt was sent, as cluster time in Unix milliseconds. Send the same value with every attempt. " +
-      "Without it, the retry of a conditional write often fails with `outcome_unknown`. A write that is more than " +
-      "50 seconds old is not executed, unless it has a context and is for a bucket of values.",
+      "Without it, the retry of a conditional write often fails with `outcome_unknown`. A first attempt is refused " +
+      "one second after its timeout, and most retries after 50 seconds.",
   ),
   schema: Type.Integer({ format: "int64", minimum: 1 }),
 };
@@ -302,7 +302,8 @@ const QUOTA_EXCEEDED =
 
 const OUTCOME_UNKNOWN =
   "`outcome_unknown`: a retry was not executed, because the key cannot tell whether an earlier attempt was.";
-const STAMP_ERRORS = `\`stamp_refused\`: \`${FIRST_SENT_HEADER}\` is too far from cluster time. ${OUTCOME_UNKNOWN}`;
+const STAMP_REFUSED = `\`stamp_refused\`: \`${FIRST_SENT_HEADER}\` is too far from cluster time.`;
+const STAMP_ERRORS = `${STAMP_REFUSED} ${OUTCOME_UNKNOWN}`;
 const WRONG_KIND =
   "`wrong_bucket_kind`: the request does not fit the kind of the bucket. The message names the remedy.";
 const TIME = responseHeader(TIME_HEADER, `Cluster time in Unix milliseconds, for \`${FIRST_SENT_HEADER}\`.`);
@@ -420,11 +421,13 @@ const renew: Operation = {
     "never shortens a TTL, and may grant up to a sixteenth more so that frequent renewals rarely " +
     "write. A renewal needs no context and cannot revive a value that a concurrent delete or put " +
     "has seen.",
-  parameters: [BUCKET, KEY, TTL, W, PW, TIMEOUT, REQUEST_ID],
+  parameters: [BUCKET, KEY, TTL, W, PW, TIMEOUT, REQUEST_ID, FIRST_SENT],
   responses: {
-    204: { description: "W replicas have persisted the new expiry time.", headers: EXPIRES },
+    204: { description: "W replicas have persisted the new expiry time.", headers: { ...EXPIRES, ...TIME } },
   },
-  errors: { 409: `\`not_renewable\`: the value has reached its maximum age, or has none. ${KEY_LOST}` },
+  errors: {
+    409: `\`not_renewable\`: the value has reached its maximum age, or has none. ${STAMP_REFUSED} ${KEY_LOST}`,
+  },
 };
 
 const remove: Operation = {
@@ -599,8 +602,10 @@ const deleteRange: Operation = {
     W,
     PW,
     TIMEOUT,
+    FIRST_SENT,
   ],
   responses: { 200: { description: "The page has been deleted.", content: json(RangeDeletion) } },
+  errors: { 409: STAMP_ERRORS },
 };
 
 const batch: Operation = {

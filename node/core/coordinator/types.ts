@@ -82,7 +82,20 @@ export type Precondition =
   | { readonly kind: "present" }
   | { readonly kind: "matches"; readonly etags: readonly string[] };
 
-export interface PutRequest extends ClientRequest {
+/** What a client says about this attempt of its write (quorum/retry.ts). */
+export interface WriteAttempt {
+  /**
+   * Starts at 1. A higher number means that the client sent this request ID before and does not know the
+   * result.
+   */
+  readonly attempt: number;
+  /** The request's stamp: the cluster time at which its first attempt was sent (version/request-log.ts). */
+  readonly firstSentMs?: number | undefined;
+  /** The timeout that the attempt was sent with. It defaults to `options.timeoutMs`, which queues reduce. */
+  readonly sentTimeoutMs?: number | undefined;
+}
+
+export interface PutRequest extends ClientRequest, WriteAttempt {
   readonly precondition?: Precondition | undefined;
   /**
    * The signed context of a read (version/context.ts), whose versions the put replaces. An empty one has none. If it is
@@ -99,20 +112,15 @@ export interface PutRequest extends ClientRequest {
   readonly value: Uint8Array;
   readonly contentType: string;
   readonly timeToLive?: RequestedTimeToLive | undefined;
-  /** Set by Redis commands, whose keys expire as they do in Redis, whatever the bucket's maximum age. */
+  /** Set by Redis commands. A database can no longer be given a maximum age, but may still have one. */
   readonly ignoresMaxAge?: boolean | undefined;
+  /** Whether the put was sent as imports and restores send theirs (max-age.ts). */
+  readonly isImport?: boolean | undefined;
   /**
    * Last-write-wins buckets only: rewrites the value that has this timestamp with a different TTL, so that
    * every newer write still wins. The TTL is measured from this timestamp.
    */
   readonly timestampMs?: number | undefined;
-  /**
-   * Starts at 1. A higher number means that the client sent this request ID before and does not know the
-   * result.
-   */
-  readonly attempt: number;
-  /** The request's stamp: the cluster time at which its first attempt was sent (version/request-log.ts). */
-  readonly firstSentMs?: number | undefined;
 }
 
 export interface GetRequest extends ClientRequest {
@@ -121,7 +129,7 @@ export interface GetRequest extends ClientRequest {
 }
 
 /** Changes the document at a key. Its result is that of a get directly afterwards. */
-export interface UpdateRequest extends ClientRequest {
+export interface UpdateRequest extends ClientRequest, WriteAttempt {
   /**
    * At least one. No path may be a prefix of another, with a member as the last name of its path, because
    * duplicates are recognized by the cells that each execution leaves (version/cells.ts).
@@ -134,12 +142,9 @@ export interface UpdateRequest extends ClientRequest {
   readonly timeToLive?: RequestedTimeToLive | undefined;
   /** Whether the update fails with "key_not_found" instead of creating the document. */
   readonly ifExists?: boolean | undefined;
-  /** See `PutRequest`. */
-  readonly attempt: number;
-  readonly firstSentMs?: number | undefined;
 }
 
-export interface RenewRequest extends ClientRequest {
+export interface RenewRequest extends ClientRequest, Partial<WriteAttempt> {
   /**
    * Every visible value will live for at least this long from now, up to its maximum age. Defaults to the
    * bucket's TTL.
@@ -204,7 +209,7 @@ export interface RangeRequest extends RangeSelection {
 }
 
 /** Deletes the items of one page, in ascending order. */
-export interface RangeDeleteRequest extends RangeSelection {
+export interface RangeDeleteRequest extends RangeSelection, Partial<WriteAttempt> {
   /**
    * The request ID of each delete. A retry reads again, so its deletes are new writes, and it must use a new ID.
    * Otherwise the delete of a newer value would be mistaken for a retry of the earlier delete.
@@ -213,13 +218,10 @@ export interface RangeDeleteRequest extends RangeSelection {
   readonly isGone?: IsGone | undefined;
 }
 
-export interface DeleteRequest extends ClientRequest {
+export interface DeleteRequest extends ClientRequest, WriteAttempt {
   readonly precondition?: Precondition | undefined;
   /** If undefined, the node first reads the key with R and deletes the versions that it finds. */
   readonly context: Uint8Array | undefined;
-  /** See `PutRequest`. */
-  readonly attempt: number;
-  readonly firstSentMs?: number | undefined;
 }
 
 export type WriteResult =
@@ -230,8 +232,8 @@ export type WriteResult =
       /** When the written value expires. Undefined for a delete or a value without a TTL. */
       readonly expiresAtMs?: number | undefined;
       /**
-       * The entity tag that the key has as long as it shows this write alone. The context of a conditional write is
-       * empty if it has been superseded since.
+       * The entity tag that the key has as long as it shows this write alone. The context of a conditional write
+       * covers no version if it has been superseded since.
        */
       readonly etag?: string | undefined;
       /** Of a conditional put: an integer below 2^53 that is higher than that of the key's previous one. */

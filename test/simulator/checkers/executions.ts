@@ -48,6 +48,8 @@ interface Attempt {
 const READ_SHARE = 0.2;
 /** A replica looks a minute back for a first attempt. */
 const RETRY_WINDOW_MS = 50_000;
+/** By how much a first attempt may outlast its timeout. */
+const ALLOWED_SKEW_MS = 1_000;
 
 /**
  * Checks the read that precedes a retry, and a put or delete of values without a context. A node *executes* an attempt
@@ -139,7 +141,10 @@ export class ExecutionChecker {
     const label = `${id} of ${key}, attempt ${request.attempt} on ${attempt.node.slice(-2)},`;
     const { startMs, minOffsetMs } = cluster.spanOn([attempt.node], guarantee.atMs);
     const ageMs = startMs + minOffsetMs - (request.firstSentMs ?? Infinity);
-    if (ageMs > RETRY_WINDOW_MS + 1 && (isPlain(request) || kindOf(request) !== "values"))
+    const isDated = isPlain(request) || kindOf(request) !== "values";
+    const timeoutMs = request.options.timeoutMs ?? cluster.scenario.requestTimeoutMs;
+    const isGivenUp = request.attempt === 1 && ageMs > timeoutMs + ALLOWED_SKEW_MS + 1;
+    if (isGivenUp || (isDated && ageMs > RETRY_WINDOW_MS + 1))
       cluster.reportViolation("old_write_applied", `${label} ran ${ageMs.toFixed(0)} ms after its stamp`);
     // A delete that finds nothing must have heard from R owners, or its client would be wrong to think the key is gone.
     const needsOwners =

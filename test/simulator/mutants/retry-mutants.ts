@@ -175,6 +175,61 @@ export const RETRY_MUTANTS: readonly Mutant[] = [
     edits: [{ file: PREPARE, search: "firstSentMs < nowMs - MAX_STAMP_AGE_MS", replace: "false" }],
   },
   {
+    name: "late_first_attempt_runs",
+    breaks: "a first attempt runs although its client has given it up, and restarts a TTL",
+    needs: ["registers", "wrong_clocks"],
+    edits: [
+      {
+        file: "node/core/coordinator/quorum/retry.ts",
+        search: "deps) ? stampRefused : undefined",
+        replace: "deps) ? undefined : undefined",
+      },
+    ],
+  },
+  {
+    name: "old_retry_restarts_ttl",
+    breaks: "the retry of a put with a context restarts its TTL, however late it is",
+    scenario: "stamps.txt",
+    edits: [{ file: PREPARE, search: "restartsTtl ? checkAttempt", replace: "false ? checkAttempt" }],
+  },
+  {
+    name: "late_range_delete_removes_newer_item",
+    breaks: "the delayed retry of a range delete removes an item that was put after its client had moved on",
+    script: "test/unit/node/http/late-attempts.test.ts",
+    edits: [
+      {
+        file: "node/core/coordinator/scan/range.ts",
+        search: "attempt > 1 && items.some(isNewer)",
+        replace: "false",
+      },
+    ],
+  },
+  {
+    name: "conditional_retry_omits_own_version",
+    breaks: "a put after the retry of a conditional put leaves that put behind as a sibling",
+    script: EXPLORE_VALUES,
+    edits: [
+      {
+        file: "node/core/coordinator/conditional/conditional-request.ts",
+        search: "versionTag(each) === etag",
+        replace: "false",
+      },
+    ],
+  },
+  {
+    name: "empty_context_not_sent",
+    breaks:
+      "the retry of a conditional put returns no context, so the next put overwrites what its client has not seen",
+    script: EXPLORE_VALUES,
+    edits: [
+      {
+        file: "node/http/responses.ts",
+        search: 'kindOf(name) === "documents" ?',
+        replace: "context.length === 0 ?",
+      },
+    ],
+  },
+  {
     name: "found_retry_not_replicated",
     breaks: "a retry that finds its first attempt is acknowledged although fewer than W nodes have that",
     needs: ["registers", "three_replicas"],

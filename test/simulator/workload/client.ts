@@ -343,7 +343,11 @@ export class Client {
     await deleteRange(
       request,
       operations,
-      { clock: { monotonicMs: () => loop.nowMs }, settings: scenario },
+      {
+        clock: { monotonicMs: () => loop.nowMs },
+        clusterTimeMs: () => this.#cluster.expiry.timeMs,
+        settings: scenario,
+      },
       () => 1,
     );
   }

@@ -162,6 +162,40 @@ describe("the maximum age of a bucket", () => {
       expect((await timesOf("b.lww", "renewable")).expires).to.be.above(inSeconds(MAX_AGE_S));
     });
 
+    it("and lets no writer claim a longer one than the key has", async () => {
+      const longer = { expires: inSeconds(600), renewableUntil: inSeconds(20 * MAX_AGE_S) };
+      for (const times of [longer, { expires: NEVER, renewableUntil: NEVER }])
+        for (const bucket of KINDS)
+          for (const key of ["renewable", "missing", { key: "permanent", sort: "s" }]) {
+            const label = [bucket, key, times];
+            await expectRefused(client.put(bucket, key, [2], times), label);
+            if (bucket === "b.doc") continue;
+            const entry = await client.get(bucket, key);
+            await expectRefused(client.put(entry, [2], times), label);
+            await expectRefused(client.putBlind(bucket, key, [2], times), label);
+            await expectRefused(client.put(bucket, key, [2], { ...times, ifMatch: entry.etag }), label);
+          }
+      expect(await allTimes()).to.deep.equal(original);
+    });
+
+    it("nor one that the key has lost", async () => {
+      await client.put("b", "permanent", [2]);
+      const claim = { expires: NEVER, renewableUntil: NEVER };
+      await expectRefused(client.put(await client.get("b", "permanent"), [3], claim), "replaced");
+    });
+
+    for (const atomic of [true, false])
+      it(`in an update with atomic: ${atomic} that races with a delete`, async () => {
+        const seen: unknown[] = [];
+        const change = async (value: unknown) => {
+          if (seen.push(value) === 1) await client.delete("b.lww", "permanent");
+          return [2];
+        };
+        await client.update("b.lww", "permanent", change, { atomic });
+        expect(seen).to.deep.equal(atomic ? [[1], undefined] : [[1]]);
+        expect((await client.get("b.lww", "permanent")).siblings).to.have.length(atomic ? 1 : 0);
+      });
+
     it("in the console", async () => {
       for (const [bucket, key] of keys) {
         const entry = await client.get(bucket, key);

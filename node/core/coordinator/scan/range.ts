@@ -4,18 +4,19 @@ import type { ItemRange } from "../../ports/database.ts";
 import type { CancelTimer, Clock } from "../../ports/runtime.ts";
 import type { PageContent, PageRow, RangeQuery } from "../../ports/scan.ts";
 import { RANGE } from "../../rpc/replica-endpoints.ts";
-import type { NodeSettings } from "../../settings.ts";
 import { successorOf, toStoredName } from "../../version/item-name.ts";
 import { kindOf } from "../../version/kind.ts";
 import { hedgeDelayMs, mayReplace } from "../quorum/hedging.ts";
 import { orderNodes, remainingMs, type RequestPlan } from "../quorum/plan.ts";
 import { nextOwnerFirst } from "../quorum/read-round.ts";
 import type { ReadDeps } from "../quorum/read.ts";
+import { checkAttempt, isPastTimeout, outcomeUnknown, type TimeDeps } from "../quorum/retry.ts";
 import type {
   DeleteRequest,
   Omissions,
   RangeDeleteRequest,
   RangeDeleteResult,
+  RangeItem,
   RangeRequest,
   RangeResult,
   WriteResult,
@@ -188,18 +189,23 @@ interface ItemOperations {
 export async function deleteRange(
   request: RangeDeleteRequest,
   coordinator: ItemOperations,
-  {
-    clock,
-    settings,
-  }: { clock: Pick<Clock, "monotonicMs">; settings: Pick<NodeSettings, "requestTimeoutMs"> },
+  deps: TimeDeps & { readonly clock: Pick<Clock, "monotonicMs"> },
   countRunning: () => number,
 ): Promise<RangeDeleteResult> {
-  const { bucket, key, requestId, reservation, trace, isGone } = request;
+  const { clock, settings } = deps;
+  const { bucket, key, requestId, reservation, trace, isGone, attempt = 1 } = request;
   const timeoutMs = request.options.timeoutMs ?? settings.requestTimeoutMs;
   const deadlineMs = clock.monotonicMs() + timeoutMs;
   const page = await coordinator.range({ ...request, isReverse: false, projection: "metadata" });
   if (page.kind === "failed") return page;
   const { items, next } = page;
+  const late = checkAttempt(request, deps);
+  if (late !== undefined) return late;
+  // No key remembers a range delete, and a retry does not say when it was sent. So its client may have given it up, or
+  // have succeeded with another attempt, before such an item was put.
+  const isNewer = ({ siblings }: RangeItem): boolean =>
+    siblings.some(({ modifiedMs }) => isPastTimeout(request, modifiedMs, deps));
+  if (attempt > 1 && items.some(isNewer)) return outcomeUnknown;
   const sendsContext = kindOf(request) === "values";
   for (let deleted = 0; deleted < items.length;) {
     const timeLeftMs = Math.max(1, Math.floor(deadlineMs - clock.monotonicMs()));
