@@ -16,11 +16,10 @@ export function describeWorkloads(names: readonly string[]): void {
         it(`keeps the promise for retries, with the fault "${fault}"`, async () => {
           const { counts, examples, failure } = await explore(name, fault, STEPS);
           if (failure !== undefined) expect.fail(`\n${failure}\n`);
-          if (workload.bucket === "values.doc")
-            expect(
-              counts,
-              "if the change is intended, record it with `npm run explore -- --write`",
-            ).to.deep.equal(readCounts()[nameOfCounts(name, fault, STEPS)]);
+          expect(
+            counts,
+            "if the change is intended, record it with `npm run explore -- --write`",
+          ).to.deep.equal(readCounts()[nameOfCounts(name, fault, STEPS)]);
           // This shows that a printed history can be pasted, and that one replica stands for a side of five nodes.
           for (const scenario of Object.values(examples).flatMap((text) => parseScenarios(name, text)))
             await inVirtualTime((cluster) => runScenario(cluster, scenario)).catch((cause: Error) => {

@@ -55,11 +55,11 @@ function isShorter(history: History, other: History | undefined): boolean {
 }
 
 function isAllowed(verdict: Verdict, workload: Workload, { history }: Candidate): boolean {
-  if (verdict === "once" || verdict === "sound" || verdict === "extraSibling") return true;
+  if (verdict === "once" || verdict === "sound") return true;
   if (faultOf(history) === "none" || isLoneCrash(history)) return false;
   // A document's attempts are merged field by field, so no history without retries may explain the result.
   if (verdict === "neither") return workload.bucket === "values.doc";
-  return ["twice", "staleInFault", "renewalKept", "ttlRestarted"].includes(verdict);
+  return ["twice", "staleInFault", "renewalKept"].includes(verdict);
 }
 
 /** Whether a node has crashed with one first attempt while no other write was in flight, and all clocks are right. */
@@ -97,8 +97,8 @@ export async function compareWithModel(
   return { count, failure: failure && (await toScenario(player, failure.history, title)) };
 }
 
-/** The counts for documents, which the promise does not fix, so that a change shows in review. By `nameOfCounts`. */
-export const COUNTS_FILE = new URL("document-verdicts.json", import.meta.url);
+/** The counts of all workloads, so that a change within what the promise allows shows in review. By `nameOfCounts`. */
+export const COUNTS_FILE = new URL("verdicts.json", import.meta.url);
 
 export function readCounts(): Record<string, Counts> {
   return JSON.parse(readFileSync(COUNTS_FILE, "utf8")) as Record<string, Counts>;

@@ -62,7 +62,7 @@ export const START_MS = 1_700_000_000_000;
 export const STEP_MS = 100;
 export const WAIT_MS = 20_000;
 /** Both are beyond the length of a history, and within what a node accepts. */
-const CLOCK_ERRORS_MS = [-20_000, 950];
+const CLOCK_ERRORS_MS = [-2_000, 950];
 
 export function timeAfter(history: History): number {
   const last = history.at(-1);
@@ -89,6 +89,12 @@ export function faultOf(history: History): Fault {
 
 export function isAcknowledged({ request, attempt }: Run): boolean {
   return attempt === request.attempts;
+}
+
+/** Whether a first attempt arrives after its client has given it up. Only a wait outlasts a timeout. */
+export function isLate(history: History, { request, attempt, atMs }: Run): boolean {
+  const sent = history.find((step) => "request" in step && step.request === request)!;
+  return attempt === 1 && atMs - sent.atMs >= WAIT_MS;
 }
 
 /** The steps from the beginning of the fault to its end. */

@@ -63,7 +63,7 @@ export interface Place {
   readonly isCutOff: boolean;
 }
 
-const EXPECTED_ERRORS = ["precondition_failed", "key_not_found", "not_renewable"];
+const EXPECTED_ERRORS = ["precondition_failed", "key_not_found", "not_renewable", "stamp_refused"];
 
 /** Remembered outcomes take about 3 KB each. */
 const MAX_OUTCOMES = 200_000;

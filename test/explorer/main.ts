@@ -15,7 +15,7 @@ promise as a scenario. See docs/contributing/testing.md.
                      (default: ${Object.keys(BASIC_WORKLOADS).join(", ")})
   --faults A,B       any of ${FAULTS.join(", ")} (default: all)
   --examples         also print the shortest history of each verdict
-  --write            record the counts for documents in test/explorer/document-verdicts.json, instead of comparing them
+  --write            record the counts in test/explorer/verdicts.json, instead of comparing them
   --output json      print one JSON object for each workload and fault
 `;
 
@@ -37,17 +37,15 @@ for (const workload of workloads) {
     const { counts, examples, failure } = await explore(workload, fault, steps);
     const name = nameOfCounts(workload, fault, steps);
     let change: string | undefined;
-    if (WORKLOADS[workload]!.bucket === "values.doc") {
-      const recorded = readCounts();
-      const isRecorded = steps === 4 || (steps === 5 && workload in BASIC_WORKLOADS);
-      const sorted = Object.entries({ ...recorded, [name]: counts }).sort(([a], [b]) =>
-        a.localeCompare(b, "en"),
-      );
-      if (options.write === true)
-        writeFileSync(COUNTS_FILE, `${JSON.stringify(Object.fromEntries(sorted), undefined, 2)}\n`);
-      else if (isRecorded && !isDeepStrictEqual(counts, recorded[name]))
-        change = `The recorded counts are ${JSON.stringify(recorded[name])}. If the change is intended, use --write.`;
-    }
+    const recorded = readCounts();
+    const isRecorded = steps === 4 || (steps === 5 && workload in BASIC_WORKLOADS);
+    const sorted = Object.entries({ ...recorded, [name]: counts }).sort(([a], [b]) =>
+      a.localeCompare(b, "en"),
+    );
+    if (options.write === true)
+      writeFileSync(COUNTS_FILE, `${JSON.stringify(Object.fromEntries(sorted), undefined, 2)}\n`);
+    else if (isRecorded && !isDeepStrictEqual(counts, recorded[name]))
+      change = `The recorded counts are ${JSON.stringify(recorded[name])}. If the change is intended, use --write.`;
     const summary = VERDICTS.flatMap((verdict) => (verdict in counts ? `${counts[verdict]} ${verdict}` : []));
     report(
       name,

@@ -5,6 +5,7 @@ import {
   faultOf,
   type History,
   isAcknowledged,
+  isLate,
   isOtherRequest,
   OTHER_REQUESTS,
   type Request,
@@ -18,8 +19,8 @@ import {
   STEP_MS,
   WEST,
 } from "./history.ts";
-import { contextOf, type Observation, type Player, type Values } from "./play.ts";
-import { isConditional, operationOf, TTL_MS, valueOf } from "./workloads.ts";
+import type { Observation, Player, Values } from "./play.ts";
+import { isConditional, operationOf, valueOf } from "./workloads.ts";
 
 /**
  * Judges a history with retries by what its clients have seen. It knows nothing of how retries are recognized. It plays
@@ -32,13 +33,10 @@ import { isConditional, operationOf, TTL_MS, valueOf } from "./workloads.ts";
  * - "once": it has the results of one in which each request runs once, between its sending and its response.
  * - "twice": it has only those of one in which attempts are separate requests. That never explains a conditional write, or a
  *   write with a context in a bucket of values.
- * - "extraSibling": it would be one of those, but a retried conditional put beside a sibling has returned no context, so the
- *   client's next put leaves one sibling more.
  * - "staleInFault": a write with a context counts once when the fault is over. Until then, each side has shown its own run.
  * - "renewalKept": it would be "twice", but the renewal of one run has also extended the other.
- * - "ttlRestarted": it would be "once", but a first attempt that has arrived after its retry has restarted the TTL. This is a
- *   known issue (test/scenarios/known-issues.txt).
  * - "neither": nothing explains it.
+ * - "ranLate": a first attempt has not been refused, although its timeout had passed.
  * - "countedTwice": a counter has the amount of one request twice.
  * - "undone": a node that has returned with earlier attempts has undone a write of a value that began after their retries.
  *
@@ -51,11 +49,10 @@ import { isConditional, operationOf, TTL_MS, valueOf } from "./workloads.ts";
 export const VERDICTS = [
   "once",
   "twice",
-  "extraSibling",
   "staleInFault",
   "renewalKept",
-  "ttlRestarted",
   "neither",
+  "ranLate",
   "countedTwice",
   "undone",
   "sound",
@@ -66,6 +63,7 @@ export type Verdict = (typeof VERDICTS)[number];
 export async function judge(player: Player, { history, probe }: Candidate): Promise<Verdict> {
   if (probe !== undefined) return (await isSound(player, history, probe)) ? "sound" : "unsound";
   const seen = await player.play(history);
+  if (hasRunLate(history, seen)) return "ranLate";
   if (player.bucket === "values.doc" && hasCountedTwice(history, seen)) return "countedTwice";
   if (player.bucket !== "values.doc" && isLaterWriteUndone(player, history, seen)) return "undone";
   const results = summarize(seen);
@@ -75,8 +73,6 @@ export async function judge(player: Player, { history, probe }: Candidate): Prom
   if (player.bucket === "values.doc") return "neither";
   if (await hasKeptRenewal(player, history, seen)) return "renewalKept";
   if (player.bucket === "values.lww") return "neither";
-  if (await hasRestartedTtl(player, history, seen)) return "ttlRestarted";
-  if (await hasExtraSibling(player, history, seen)) return "extraSibling";
   return (await isStaleInFault(player, history, seen)) ? "staleInFault" : "neither";
 }
 
@@ -123,10 +119,16 @@ function withoutRetry(
   request: Request,
   { hasSides, isTwice }: { readonly hasSides: boolean; readonly isTwice: boolean },
 ): History[] {
-  const runs = runsOf(history, request);
+  // A first attempt that is refused explains nothing.
+  const refused = runsOf(history, request).find((run) => isLate(history, run));
+  const runs = runsOf(history, request).filter((run) => run !== refused);
   const assign = (roles: readonly Role[]): History =>
     history.map((step) =>
-      runs.includes(step as Run) ? { ...step, role: roles[runs.indexOf(step as Run)]! } : step,
+      step === refused
+        ? { ...step, role: "skip" }
+        : runs.includes(step as Run)
+          ? { ...step, role: roles[runs.indexOf(step as Run)]! }
+          : step,
     );
   const later: Role[] = ["skip", ...(hasSides ? ["copy" as const] : []), ...(isTwice ? OTHER_REQUESTS : [])];
   const acknowledged = runs.findIndex(isAcknowledged);
@@ -152,6 +154,13 @@ function withoutRetry(
     histories.push(skipped.toSpliced(i, 0, { ...runs[0]!, attempt: 0, role: "once", atMs }));
   }
   return histories;
+}
+
+function hasRunLate(history: History, { steps }: Observation): boolean {
+  return runsOf(history).some((run) => {
+    const result = steps[history.indexOf(run)]!.result!;
+    return isLate(history, run) && (result.kind !== "failed" || result.code !== "stamp_refused");
+  });
 }
 
 /** Whether some counter is no sum of the amounts of distinct requests. */
@@ -182,22 +191,6 @@ function isLaterWriteUndone({ bucket }: Player, history: History, { steps }: Obs
   );
 }
 
-/** Whether the history is explained if the puts that have got no context from a conditional put send `none`. */
-async function hasExtraSibling(player: Player, history: History, seen: Observation): Promise<boolean> {
-  const lacksContext = ({ source }: Request): boolean =>
-    source !== undefined &&
-    isConditional(source.of) &&
-    source.afterAttempt === undefined &&
-    contextOf(seen.responses.get(source.of)!).length === 0;
-  const inserts = withRequests(history, (request) =>
-    lacksContext(request) ? { name: request.name, attempts: request.attempts, op: "insert" } : undefined,
-  );
-  return (
-    inserts !== undefined &&
-    isExplained(player, inserts, "once", (each) => summarize(each) === summarize(seen))
-  );
-}
-
 /** Whether the history is explained if no run of a retried put expires, provided that a renewal has found its value. */
 async function hasKeptRenewal(player: Player, history: History, seen: Observation): Promise<boolean> {
   const renewed = seen.steps.flatMap(({ result, values }) => (result?.kind === "renewed" ? values : []));
@@ -209,17 +202,6 @@ async function hasKeptRenewal(player: Player, history: History, seen: Observatio
     permanent !== undefined &&
     isExplained(player, permanent, "twice", (each) => summarize(each) === summarize(seen))
   );
-}
-
-/** Whether the history is explained if a put with a TTL, whose first attempt is later than its retry's expiry, runs again then. */
-function hasRestartedTtl(player: Player, history: History, seen: Observation): Promise<boolean> {
-  const isLate = (request: Request): boolean => {
-    const [first, second] = runsOf(history, request) as [Run, Run];
-    return operationOf(request).expires === true && second.attempt === 1 && second.atMs > first.atMs + TTL_MS;
-  };
-  const matches = (each: Observation): boolean =>
-    summarize({ ...each, reads: each.reads.map((values) => [...new Set(values)]) }) === summarize(seen);
-  return isExplained(player, history, "twice", matches, isLate);
 }
 
 /** Returns the history with the requests that `change` returns, or undefined if it returns none. */

@@ -1,6 +1,9 @@
 import { encodeUtf8 } from "../../node/core/codec/bytes.ts";
 import type { Coordinator } from "../../node/core/coordinator/coordinator.ts";
+import type { BucketKey } from "../../node/core/coordinator/types.ts";
 import { entityTag } from "../../node/core/version/context.ts";
+import { decodeContext } from "../../node/http/params.ts";
+import { encodeWriteContext } from "../../node/http/responses.ts";
 import { noOptions } from "../support/virtual/coordinator-harness.ts";
 import { simulatedHash } from "../support/virtual/world/simulated-hash.ts";
 import {
@@ -153,15 +156,17 @@ export class Player {
     const firstSentMs =
       role === "anew" ? nowMs + clockMs : stampMs + Number(role === "after") - Number(role === "before");
     const body = bodies?.get(request);
-    const action = `${requestId} ${op} ${attempt} ${side} ${nowMs % 1e5} ${firstSentMs % 1e5} ${source?.id} ${isCutOff} ${body}`;
+    const options = role !== undefined && nowMs - firstSentMs >= WAIT_MS ? PATIENT : noOptions;
+    const action = `${requestId} ${op} ${attempt} ${side} ${nowMs % 1e5} ${firstSentMs % 1e5} ${source?.id} ${isCutOff} ${body} ${options.timeoutMs}`;
     return this.#key.run(replica, action, { side, nowMs, isCutOff }, (coordinator: Coordinator) => {
       const { method, sends, expires, update } = operationOf(request);
       const read = source?.result;
-      const context = sends === "none" ? NONE : sends === "context" ? contextOf(read!) : undefined;
+      const context =
+        sends === "none" ? NONE : sends === "context" ? contextOf(this.#key.name, read!) : undefined;
       const timeToLive = expires && { ttlMs: TTL_MS, maxAgeMs: MAX_AGE_MS };
       const fields = {
         ...this.#key.name,
-        options: noOptions,
+        options,
         requestId,
         attempt,
         firstSentMs,
@@ -182,7 +187,12 @@ export class Player {
 
 const NONE = new Uint8Array(0);
 
-/** The client libraries send `none` if a response has no context. */
-export function contextOf(result: Result): Uint8Array {
-  return ("context" in result ? result.context : undefined) ?? NONE;
+/** A run that takes the place of a retry must not be refused as a late first attempt. */
+const PATIENT = { ...noOptions, timeoutMs: 2 * WAIT_MS };
+
+/** What an HTTP client sends back. If the response has no context, it sends none, and so overwrites. */
+function contextOf(name: BucketKey, result: Result): Uint8Array | undefined {
+  if (result.kind !== "written") return "context" in result ? result.context : undefined;
+  const header = encodeWriteContext(name, result.context);
+  return header === undefined ? undefined : decodeContext(header, "context");
 }

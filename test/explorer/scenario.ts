@@ -9,7 +9,7 @@ import {
   WAIT_MS,
   WEST,
 } from "./history.ts";
-import { contextOf, type Observation, type Player, type Values } from "./play.ts";
+import type { Player, Values } from "./play.ts";
 import { isConditional, MAX_AGE_MS, operationOf, RENEWED_TTL_MS, TTL_MS, valueOf } from "./workloads.ts";
 
 /** Writes a history in the format of test/scenarios (docs/contributing/testing.md). It expects what the explorer has seen. */
@@ -43,9 +43,10 @@ export async function toScenario(player: Player, history: History, title: string
         lines.push(get(`before_${request.name}`, before));
       }
       if (step.kind === "run") {
-        const error = result?.kind === "failed" && !quorum.endsWith("w=1") ? ` -> ${result.code}` : "";
+        const code = result?.kind === "failed" ? result.code : undefined;
+        const error = code && (code === "stamp_refused" || !quorum.endsWith("w=1")) ? ` -> ${code}` : "";
         const options = isConditional(request) ? "" : quorum;
-        lines.push(`${node} ${formatRun(player, history, step, seen)}${options}${error}`);
+        lines.push(`${node} ${formatRun(player, history, step)}${options}${error}`);
         const isSource = ({ request: { source } }: Run) =>
           source?.of === request && source.afterAttempt === step.attempt;
         if (runsOf(history).some(isSource)) lines.push(get(`after_${request.name}${step.attempt}`, values));
@@ -64,12 +65,7 @@ function format(values: Values): string {
   return values.length === 0 ? "key_not_found" : values.join(" ");
 }
 
-function formatRun(
-  { bucket }: Player,
-  history: History,
-  { request, attempt }: Run,
-  seen: Observation,
-): string {
+function formatRun({ bucket }: Player, history: History, { request, attempt }: Run): string {
   const { name, clockMs = 0 } = request;
   const { method, sends, expires, update } = operationOf(request);
   const words = [`${name}#${attempt}`, ...(update === undefined ? [method] : formatUpdate(request))];
@@ -77,7 +73,7 @@ function formatRun(
   if (method === "renew") words.push(`ttl_s=${RENEWED_TTL_MS / 1_000}`);
   if (expires) words.push(`ttl_s=${TTL_MS / 1_000}`, `max_age_s=${MAX_AGE_MS / 1_000}`);
   if (sends !== undefined)
-    words.push(`${sends === "etag" ? "if_match" : "context"}=${formatSource(request, seen)}`);
+    words.push(`${sends === "etag" ? "if_match" : "context"}=${formatSource(request)}`);
   // A scenario dates a request by its first line, so a "send" moves that back, to between two earlier lines.
   const sent = history.find((step) => "request" in step && step.request === request)!;
   const earlyMs = runsOf(history, request)[0]!.atMs - sent.atMs;
@@ -96,10 +92,10 @@ function formatUpdate(request: Request): string[] {
     : [operation.op, path, JSON.stringify(operation.members)];
 }
 
-function formatSource(request: Request, { responses }: Observation): string {
+function formatSource(request: Request): string {
   const { name, source } = request;
   if (source === undefined) return readsFirst(request) ? `before_${name}#1` : "none";
   const { of, afterAttempt } = source;
   if (afterAttempt !== undefined) return `after_${of.name}${afterAttempt}#1`;
-  return contextOf(responses.get(of)!).length === 0 ? "none" : `${of.name}#${of.attempts}`;
+  return `${of.name}#${of.attempts}`;
 }
