@@ -27,7 +27,6 @@ import {
   type RequestMeta,
   getHeader,
   HttpConnections,
-  type HttpResponse,
   isObject,
   keyPath,
   nameBytes,
@@ -41,7 +40,6 @@ import {
   assertOptions,
   type CallOptions,
   type ChangesOptions,
-  type Condition,
   type DeleteOptions,
   type DeleteRangeOptions,
   type DocumentOptions,
@@ -306,7 +304,7 @@ export class DynamoClient extends ForeignNames {
       bucket,
       key,
       sort,
-      context: contextAfterWrite(response, options),
+      context: getHeader(response, CONTEXT_HEADER),
       etag: getHeader(response, "etag"),
       siblings: [new Sibling({ bytes, contentType, modified: new Date(), expires })],
     });
@@ -325,7 +323,7 @@ export class DynamoClient extends ForeignNames {
       { method: "PATCH", ...toBucketKey(bucket, key), query, expected: [204] },
       options,
     );
-    const { response } = await this.#send(call);
+    const { response } = await this.#send({ ...call, isStampedAnew: true });
     return parseDate(getHeader(response, EXPIRES_HEADER));
   }
 
@@ -356,7 +354,7 @@ export class DynamoClient extends ForeignNames {
       key,
       sort,
       siblings: [],
-      context: contextAfterWrite(response, options),
+      context: getHeader(response, CONTEXT_HEADER),
       etag: getHeader(response, "etag"),
     });
   }
@@ -505,7 +503,8 @@ export class DynamoClient extends ForeignNames {
     const send: SendRange = async (method, query, callOptions) => {
       const writes = method === "DELETE";
       const call = this.#keyCall({ method, ...collection, query, expected: [200] }, callOptions);
-      return { ...(await this.#send({ ...call, path, writes })), requestId: call.requestId, writes };
+      const result = await this.#send({ ...call, path, writes, isStampedAnew: writes });
+      return { ...result, requestId: call.requestId, writes };
     };
     const watch: WatchRange = (query, parse, watchOptions) => {
       const fields = { method: "GET", ...collection, query, expected: [200] } as const;
@@ -935,14 +934,6 @@ type Write = BucketKey &
 /** True for undefined too, which is then reported as an invalid name. */
 function isName(target: Target | Name): target is Name {
   return typeof target !== "object" || target === null || target instanceof Uint8Array;
-}
-
-/**
- * The response to a conditional write has no context if another write has already replaced it. The entry then gets the
- * empty context, so that putting it replaces nothing.
- */
-function contextAfterWrite(response: HttpResponse, options: Condition): string {
-  return getHeader(response, CONTEXT_HEADER) || (hasCondition(options) ? EMPTY_CONTEXT_TOKEN : "");
 }
 
 const DEFAULT_TIMEOUT_MS = 5_000;

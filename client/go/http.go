@@ -132,7 +132,7 @@ func setHeaders(request *http.Request, call *call, login login) {
 	if call.id != "" {
 		request.Header.Set(requestIDHeader, call.id)
 	}
-	if call.writes() {
+	if call.isStamped() {
 		request.Header.Set("X-Dynamo-Attempt", strconv.Itoa(call.attempt))
 		if !call.firstSent.IsZero() {
 			request.Header.Set("X-Dynamo-First-Sent-Ms", unixMs(call.firstSent))

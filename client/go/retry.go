@@ -53,6 +53,11 @@ type call struct {
 }
 
 // writes is false for a renewal, which can be repeated without harm.
+// isStamped includes a renewal, whose attempts are all first ones, because no key remembers it (rule 3).
+func (c *call) isStamped() bool {
+	return c.writes() || c.method == http.MethodPatch
+}
+
 func (c *call) writes() bool {
 	return c.method == http.MethodPut || c.method == http.MethodPost || c.method == http.MethodDelete
 }
@@ -164,7 +169,7 @@ func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, deadline
 		}
 		return max(min(left, minAttempt), left/2)
 	}
-	if write.writes() && write.attempt == 1 {
+	if write.isStamped() && write.attempt == 1 {
 		for i := 0; i < 2 && c.clock.needsSample(); i++ {
 			ask := &call{method: http.MethodGet, path: "/v1/time", accepts: isOK, lane: write.lane, clusterID: write.clusterID}
 			_, err := c.exchange(ctx, ask, e, share())

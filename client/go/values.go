@@ -133,12 +133,7 @@ func (c *Client) put(ctx context.Context, call *call, value []byte) (Version, er
 		return Version{}, err
 	}
 	token, _ := strconv.ParseInt(r.Header.Get("X-Dynamo-Fencing-Token"), 10, 64)
-	version := Version{r.Header.Get("X-Dynamo-Context"), r.Header.Get("ETag"), token}
-	// A conditional put has no context if another write has already replaced it. This one replaces nothing.
-	if token > 0 && version.Context == "" {
-		version.Context = "none"
-	}
-	return version, nil
+	return Version{r.Header.Get("X-Dynamo-Context"), r.Header.Get("ETag"), token}, nil
 }
 
 // Delete removes all values of a key, unless it has [Replacing] or [IfMatch]. A missing key is not an error. It also

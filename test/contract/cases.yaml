@@ -102,6 +102,14 @@ cases:
           - { attempt: 1, gets: *refusedStamp, skipMs: -1200000 }
           - { attempt: 1, gets: ok }
 
+  - name: every attempt of a renewal is a first one, with a new stamp
+    calls: [renew]
+    steps:
+      - requests:
+          - { attempt: 1, gets: *uncertain, skipMs: 600000 }
+          - { attempt: 1, gets: *refusedStamp, skipMs: 600000 }
+          - { attempt: 1, gets: ok }
+
   - name: a retry whose stamp was refused is not sent again
     steps:
       - requests:

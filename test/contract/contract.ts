@@ -74,12 +74,13 @@ const CALLS = {
   "put with a context": { call: "put", bucket: "b", value: "v", context: "seen" },
   "conditional put": { call: "put", bucket: "b", value: "v", ifMatch: '"1"' },
   delete: { call: "delete", bucket: "b" },
+  renew: { call: "renew", bucket: "b" },
   increment: { call: "increment", bucket: "b.doc", value: "n" },
 } as const satisfies Record<string, Partial<Command>>;
 
 type CallKind = keyof typeof CALLS;
 
-const WRITES = (Object.keys(CALLS) as CallKind[]).filter((kind) => kind !== "get");
+const WRITES = (Object.keys(CALLS) as CallKind[]).filter((kind) => kind !== "get" && kind !== "renew");
 const CONCURRENCY = 16;
 /** For a case that is not about time. */
 const LONG_TIMEOUT_MS = 60_000;
@@ -321,7 +322,7 @@ function toScripted(response: Response, request: RecordedRequest) {
 
 function success({ method, headers: { accept } }: RecordedRequest): ScriptedResponse {
   const headers = { "X-Dynamo-Context": "written", ETag: '"2"', "X-Dynamo-Owners": "3/3" };
-  if (method === "PUT" || method === "DELETE") return { status: 204, headers };
+  if (method === "PUT" || method === "DELETE" || method === "PATCH") return { status: 204, headers };
   const [value, contentType, modified] = ['{"n":1}', "application/json", "2026-01-02T03:04:05.678Z"];
   if (accept !== SIBLINGS_TYPE)
     return {

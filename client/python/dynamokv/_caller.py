@@ -49,6 +49,8 @@ class Call:
     """For a watch, how long the node may wait for a change. Each attempt gets this much more time."""
     preferred: Endpoint | None = None
     is_paced: bool = True
+    is_stamped_anew: bool = False
+    """For a renewal or a range delete, which no key remembers: every attempt is a first one, with its own stamp."""
 
 
 @dataclass(frozen=True)
@@ -185,7 +187,7 @@ class Caller:
         response_error: DynamoError | None = None
         context: str | None = None
         budget.call_started()
-        chooses_stamp = is_write and first_sent_ms is None
+        chooses_stamp = (is_write or call.is_stamped_anew) and first_sent_ms is None
         wall_ms = first_sent_ms if self._wall_stamps.get(request_id) == first_sent_ms else None
         restamps = quick_retries = 0
         # Watches and leases, which have the other budget, are not routed.
@@ -221,7 +223,7 @@ class Caller:
                     _blame(node_errors, endpoint, budget)
                 # Only an attempt that may have been applied counts. A key remembers a limited number of retries, so
                 # needless ones would make it forget those whose first attempt is on a node that is cut off.
-                if is_sent and error.maybe_applied:
+                if is_sent and error.maybe_applied and not call.is_stamped_anew:
                     attempt += 1
                 # Every attempt has the same size, and a failed condition is final even for those still in flight. The
                 # exception is `if_new`, which each node checks on its own, and whose error has no ETag.
@@ -233,7 +235,8 @@ class Caller:
                 falls_back = route is not None and route.record(error) and time.monotonic() < last_start
                 if falls_back and (error.code != "overloaded" or budget.take()):
                     continue
-                if not is_sent and first_sent_ms is None and len(self._wall_stamps) < _MAX_WALL_STAMPS:
+                may_be_repeated = not is_sent and first_sent_ms is None and not call.is_stamped_anew
+                if may_be_repeated and len(self._wall_stamps) < _MAX_WALL_STAMPS:
                     # Stamp the unsent write, because a busy key could refuse a repetition without a stamp. The wall
                     # clock may be far off, so the repetition converts this stamp to cluster time.
                     error.first_sent_ms = self._wall_stamps[request_id] = int(time.time() * 1000)

@@ -14,7 +14,7 @@ from ._batch import BatchResult, Operation, run_batch
 from ._binding import find_binding
 from ._caller import Call, Caller, Result
 from ._document import AsyncDocument
-from ._entry import (EMPTY_CONTEXT, SIBLINGS_FORMAT, BucketKey, Entry, Page, Sibling, checked_context, holds_documents,
+from ._entry import (EMPTY_CONTEXT, SIBLINGS_FORMAT, BucketKey, Entry, Page, Sibling, checked_context,
                      key_of, name_of, parse_entry, parse_name, parse_read, parse_record, parse_time, reject_document,
                      split_key)
 from ._error import DynamoError, ForeignNames, invalid, parsing_response
@@ -131,7 +131,8 @@ class AsyncDynamoClient(ForeignNames):
         expired or was deleted, and `not_renewable` at its `max_age`, or if a value has none.
         """
         checked = check_options("renew", RenewOptions, options)
-        result = await self._send(Call("PATCH", key_path(bucket, key), to_query(checked), checked, expected=(204,)))
+        call = Call("PATCH", key_path(bucket, key), to_query(checked), checked, expected=(204,), is_stamped_anew=True)
+        result = await self._send(call)
         return parse_time(result.headers.get("x-dynamo-expires"))
 
     async def update(self, bucket: Name, key: Key, change: Callable[[Any], object],
@@ -270,9 +271,7 @@ class AsyncDynamoClient(ForeignNames):
         result = await self._send(Call(method, key_path(bucket, key), to_query(options), options, headers, body, (204,)))
         expires = parse_time(result.headers.get("x-dynamo-expires"))
         siblings = () if content is None else (Sibling(*content, expires=expires),)
-        # The response to a conditional write has no context if another write has already replaced it. The entry then
-        # gets the empty context, so that putting it replaces nothing.
-        context = result.headers.get("x-dynamo-context", "" if holds_documents(bucket) else EMPTY_CONTEXT)
+        context = result.headers.get("x-dynamo-context", "")
         return Entry(bucket, *split_key(key), siblings, context, result.headers.get("etag", ""))
 
     async def _scan(self, given: Mapping[str, Any], values: str | None) -> Result:
@@ -414,7 +413,7 @@ class AsyncItems(AsyncView):
         query, count, unreadable = _range_query(checked), 0, 0
         while True:
             try:
-                result = await self._client._send(Call("DELETE", self._path, query, checked))
+                result = await self._client._send(Call("DELETE", self._path, query, checked, is_stamped_anew=True))
             except DynamoError as error:
                 error.maybe_applied = error.maybe_applied or count > 0
                 raise

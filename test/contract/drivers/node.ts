@@ -44,6 +44,9 @@ async function run(command: Command, { client, cancellation, lastError }: State)
         ? client.delete(bucket, key, options)
         : client.delete({ bucket, key, context }, options));
       return {};
+    case "renew":
+      await client.renew(bucket, key);
+      return {};
     case "increment":
       await client.document(bucket, key).increment(value, 1, options);
       return {};

@@ -104,6 +104,8 @@ async def run(command, state):
             return {"context": entry.context, "etag": entry.etag}
         case "delete":
             await call(client.delete, *target, **options)
+        case "renew":
+            await call(client.renew, bucket, key)
         case "increment":
             await call(client.document(bucket, key).increment, value, **options)
         case "append":

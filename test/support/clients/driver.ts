@@ -46,6 +46,7 @@ export interface Command {
     | "get"
     | "put"
     | "delete"
+    | "renew"
     | "increment"
     | "append"
     | "lease"

@@ -126,6 +126,9 @@ func run(c command, s *state) (reply, error) {
 		return reply{"context": version.Context, "etag": version.ETag}, err
 	case "delete":
 		return reply{}, s.db.Delete(ctx, c.Bucket, c.Key, options...)
+	case "renew":
+		_, err := s.db.Renew(ctx, c.Bucket, c.Key)
+		return reply{}, err
 	case "increment":
 		_, err := s.db.Document(c.Bucket, c.Key, options...).Update(ctx, dynamokv.Path{c.Value}.Increment(1))
 		return reply{}, err

@@ -109,6 +109,7 @@ public final class Driver {
       }
       case "put" -> describe(db.put(bucket, key, Value.ofText(command.value), options(command)), reply);
       case "delete" -> db.delete(bucket, key, options(command));
+      case "renew" -> db.renew(bucket, key);
       case "increment" -> db.document(bucket, key).update(Operation.increment(command.value, 1));
       case "append" -> db.update(bucket, key, entry -> {
         var list = new ArrayList<String>();

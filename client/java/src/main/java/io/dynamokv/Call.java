@@ -57,4 +57,9 @@ final class Call<T> {
   boolean isWrite() {
     return method.equals("PUT") || method.equals("POST") || method.equals("DELETE");
   }
+
+  /** Includes a renewal, whose attempts are all first ones, because no key remembers it (rule 3). */
+  boolean isStamped() {
+    return isWrite() || method.equals("PATCH");
+  }
 }

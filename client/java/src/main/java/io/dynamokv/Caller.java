@@ -177,7 +177,7 @@ final class Caller {
         String endpoint = route != null ? route.endpoint() : endpoints.pick(call.preferred, tried, attemptMs());
         try {
           // Rule 3.
-          if (call.isWrite() && call.attempt == 1) call.firstSentMs = clusterTimeMs(endpoint);
+          if (call.isStamped() && call.attempt == 1) call.firstSentMs = clusterTimeMs(endpoint);
           T result = attempt(call, endpoint);
           endpoints.markUp(endpoint);
           blameSuspects(endpoint);

@@ -123,10 +123,7 @@ final class Key {
 
   private Entry parseWritten(Reply reply, List<Value> siblings) {
     if (reply.status() != 204) return null;
-    // A conditional write has no context if another has already replaced it. A put with "none" replaces nothing.
-    String context = reply.header(Option.CONTEXT);
-    if (context.isEmpty() && !isDocument()) context = "none";
-    return new Entry(bucket, name, siblings, context, reply.header("ETag"));
+    return new Entry(bucket, name, siblings, reply.header(Option.CONTEXT), reply.header("ETag"));
   }
 
   private static Optional<Instant> expires(Reply reply) {
