@@ -157,7 +157,8 @@ export class Player {
       role === "anew" ? nowMs + clockMs : stampMs + Number(role === "after") - Number(role === "before");
     const body = bodies?.get(request);
     const options = role !== undefined && nowMs - firstSentMs >= WAIT_MS ? PATIENT : noOptions;
-    const action = `${requestId} ${op} ${attempt} ${side} ${nowMs % 1e5} ${firstSentMs % 1e5} ${source?.id} ${isCutOff} ${body} ${options.timeoutMs}`;
+    const times = `${nowMs % 1e5} ${firstSentMs % 1e5} ${options.timeoutMs}`;
+    const action = `${requestId} ${op} ${attempt} ${side} ${times} ${source?.id} ${isCutOff} ${body}`;
     return this.#key.run(replica, action, { side, nowMs, isCutOff }, (coordinator: Coordinator) => {
       const { method, sends, expires, update } = operationOf(request);
       const read = source?.result;
