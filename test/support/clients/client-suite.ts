@@ -173,26 +173,24 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
     });
 
     it("every attempt of a range delete is a first one, with a new stamp", async () => {
-      const node = await ScriptedServer.start((_, count) =>
-        count === 1
-          ? "hang_up"
-          : count === 2
-            ? {
-                ...errorResponse(409, { code: "stamp_refused", maybeApplied: false }),
-                headers: { "X-Dynamo-Time-Ms": String(10 ** 13) },
-              }
-            : { status: 200, body: '{"deleted":2}' },
-      );
-      const steps = [{ do: "deleteRange", key: "k", range: { all: true }, count: 2 }] as const;
+      const refused = errorResponse(409, { code: "stamp_refused", maybeApplied: false });
+      const responses = [
+        noValue(),
+        "hang_up",
+        { ...refused, headers: { "X-Dynamo-Time-Ms": String(10 ** 13) } },
+        { status: 200, body: '{"deleted":2}' },
+      ] as const;
+      const node = await ScriptedServer.start((_, count) => responses[count - 1]!);
+      const steps = [
+        { do: "get", key: "k" },
+        { do: "deleteRange", key: "k", range: { all: true }, count: 2 },
+      ] as const;
       await runner
         .run({ bucket: "b", endpoints: [node.endpoint], timeoutMs: CASE_TIMEOUT_MS, steps })
         .finally(() => void node.stop());
-      expect(node.requests.map(({ headers }) => headers["x-dynamo-attempt"] ?? "1")).to.deep.equal([
-        "1",
-        "1",
-        "1",
-      ]);
-      expect(Number(node.requests[2]!.headers["x-dynamo-first-sent-ms"])).to.be.at.least(10 ** 13);
+      const deletes = node.requests.slice(1).map(({ headers }) => headers);
+      expect(deletes.map((headers) => headers["x-dynamo-attempt"] ?? "1")).to.deep.equal(["1", "1", "1"]);
+      expect(Number(deletes[2]!["x-dynamo-first-sent-ms"])).to.be.at.least(10 ** 13);
     });
 
     it("a put of a new document may have been applied even if its retry finds the key taken", async () => {
