@@ -4,11 +4,13 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
+[ "$(git rev-parse --is-shallow-repository)" = false ] || git fetch --quiet --unshallow
+
 for commit in "$@"; do
   target=dist/earlier/$commit
   [ -e "$target/built" ] && continue
   if ! git rev-parse --quiet --verify "$commit^{commit}" >/dev/null; then
-    echo "the upgrade tests need commit $commit; in a shallow clone, run: git fetch --unshallow" >&2
+    echo "the upgrade tests need commit $commit, which this repository lacks" >&2
     exit 1
   fi
   echo "building commit $commit in $target"
