@@ -11,6 +11,7 @@ import { generateCa } from "../../operator/controller/ca.ts";
 import { certificate } from "../support/certificates.ts";
 import { eventually } from "../support/until.ts";
 import { SingleNode } from "../support/real/single-node.ts";
+import { expectGroups, PREFER_P384 } from "../support/tls-groups.ts";
 
 /**
  * A node's listeners as the operator configures them: TLS, plus plaintext listeners for what does not need
@@ -27,7 +28,10 @@ describe("cluster: TLS and plaintext listeners", () => {
     const file = path.join(node.directory, "issuer.pem");
     writeFileSync(file, issuer.certificate + issuer.key);
     const userCertificate = certificate("first");
+    const opensslConfig = path.join(node.directory, "openssl.cnf");
+    writeFileSync(opensslConfig, PREFER_P384);
     await node.spawn({
+      env: { OPENSSL_CONF: opensslConfig },
       settings: {
         "client-listen": at(3),
         "plaintext-client-listen": at(0),
@@ -117,6 +121,12 @@ describe("cluster: TLS and plaintext listeners", () => {
     expect(await fetchCommonName(3, "outside.example")).to.equal("first");
     expect(await fetchCommonName(6, "outside.example"), "Redis clients").to.equal("first");
     expect(await fetchCommonName(4, "outside.example")).to.equal("dynamokv");
+  });
+
+  it("accept the key share that a client has sent, and prefer ML-KEM", async () => {
+    for (const offset of [3, 4, 6])
+      for (const servername of ["kv.test", "outside.example"])
+        await expectGroups(node.clientPort + offset, servername);
   });
 
   it("all close when the node stops", async () => {

@@ -1,5 +1,7 @@
 import { X509Certificate } from "node:crypto";
+import { once } from "node:events";
 import { copyFileSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "chai";
@@ -7,7 +9,9 @@ import type { LogLine } from "../../../../common/log.ts";
 import { FileCertificate, watchCertificate } from "../../../../node/adapters/certificates.ts";
 import { ScopedTimers } from "../../../../node/adapters/runtime.ts";
 import { UnusableFile } from "../../../../node/adapters/watched-file.ts";
+import { acceptTls } from "../../../../node/server/listener.ts";
 import { certificate } from "../../../support/certificates.ts";
+import { expectGroups } from "../../../support/tls-groups.ts";
 import { until } from "../../../support/until.ts";
 
 describe("FileCertificate", () => {
@@ -54,6 +58,24 @@ describe("FileCertificate", () => {
     await until("the new certificate is served", () => loaded.context !== before);
     expect([lines.at(-1)?.event, error()]).to.deep.equal(["certificate_renewed", ""]);
     expect(new Date(loaded.expiresAtMs).getUTCFullYear()).to.equal(2120);
+  });
+
+  it("accepts the key share that a client has sent, also after a reload", async () => {
+    install("first");
+    const loaded = await FileCertificate.open(files);
+    const before = loaded.context;
+    watchCertificate({ files, certificate: loaded, timers, log: () => undefined, intervalMs: 5 });
+    install("second");
+    await until("the new certificate is served", () => loaded.context !== before);
+    const server = createServer((socket) => {
+      acceptTls(socket, { secureContext: loaded.context }).on("error", () => undefined);
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    try {
+      await expectGroups((server.address() as AddressInfo).port, "localhost");
+    } finally {
+      server.close();
+    }
   });
 
   it("is still served after it expires, with an error in the log", async () => {
