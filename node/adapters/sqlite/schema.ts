@@ -332,6 +332,9 @@ function configure(
   connection: Sqlite.Database,
   { path, role, cacheBytes, isShrinkable = false }: ConnectionOptions,
 ): void {
+  // On macOS, only F_FULLFSYNC flushes the disk's own cache. These have no effect elsewhere.
+  connection.pragma("fullfsync = ON");
+  connection.pragma("checkpoint_fullfsync = ON");
   // This must precede setting the journal mode, which writes the first page.
   if (role === "write" && isShrinkable && isNew(connection)) connection.pragma("auto_vacuum = INCREMENTAL");
   if (role === "write") connection.pragma("journal_mode = WAL");

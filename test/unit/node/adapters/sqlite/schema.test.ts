@@ -31,6 +31,15 @@ describe("openConnection", () => {
     bare.close();
   });
 
+  it("asks macOS to flush the disk's own cache, for commits and for checkpoints", () => {
+    for (const role of ["write", "checkpoint"] as const) {
+      const connection = openConnection({ path: join(dir, "data.db"), role, cacheBytes: 1 << 20 });
+      for (const pragma of ["fullfsync", "checkpoint_fullfsync"])
+        expect(connection.pragma(pragma, { simple: true }), `${pragma} of ${role}`).to.equal(1);
+      connection.close();
+    }
+  });
+
   it("erases deleted values from the file, whether small or large", () => {
     const path = join(dir, "data.db");
     const connection = openConnection({ path, role: "write", cacheBytes: 1 << 20 });
