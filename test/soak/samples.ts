@@ -90,6 +90,28 @@ export function slopeOf({ minutes, values }: Series, title: string): number {
   return 60 * median(slopes);
 }
 
+/**
+ * The most that a measure may grow per hour, by the least length of the run. In a short run, a slope has few samples, and
+ * V8 is still compiling. The resident memory has no bound, because V8 and malloc grow in steps even after an hour.
+ */
+const MAX_SLOPES: readonly { minutes: number; perHour: Partial<Record<Measure, number>> }[] = [
+  { minutes: 120, perHour: { heapMib: 1, descriptors: 4, rows: 500 } },
+  { minutes: 60, perHour: { heapMib: 30, descriptors: 4, rows: 500 } },
+  { minutes: 0, perHour: { heapMib: 30, descriptors: 80, rows: 6_000 } },
+];
+
+/** Describes each measure that grows faster than a run of this length allows, or has too few samples for a slope. */
+export function findLeaks(series: Series): string[] {
+  const { perHour } = MAX_SLOPES.find(({ minutes }) => series.minutes.at(-1)! >= minutes)!;
+  return Object.entries(perHour).flatMap(([measure, maxSlope]) => {
+    const title = MEASURES[measure as Measure];
+    const slope = slopeOf(series, title);
+    return slope <= maxSlope
+      ? []
+      : `${title}: ${slope.toFixed(2)} per hour, but at most ${maxSlope} is allowed`;
+  });
+}
+
 /** In pixels. */
 const PANEL = { width: 230, height: 80, left: 56, top: 36, columnWidth: 300, rowHeight: 136, columns: 3 };
 

@@ -18,11 +18,11 @@ import { CATALOG_SIZE, fillActorEpochs, fillReadCaches } from "./fill.ts";
 import { probeEnvironment } from "./memory.ts";
 import { beginLog, logSample, writeReport } from "./report.ts";
 import {
+  findLeaks,
   type Measure,
   MEASURES,
   readMetrics,
   type Sample,
-  slopeOf,
   takeSample,
   toSeries,
 } from "./samples.ts";
@@ -48,14 +48,6 @@ const SETTINGS = {
   DYNAMOKV_TOMBSTONE_GC_GRACE_MS: "30000",
   DYNAMOKV_TOMBSTONE_GC_INTERVAL_MS: "5000",
 };
-
-/**
- * The most that a count may grow per hour. In a short run, a slope has few samples. The slopes of the memory are only
- * reported, because V8 and malloc still grow in steps after an hour, and no bound can tell those from a leak.
- */
-const MAX_SLOPES: Partial<Record<Measure, number>> = IS_FULL_RUN
-  ? { descriptors: 4, rows: 500 }
-  : { descriptors: 80, rows: 6_000 };
 
 const { ca, certFile, keyFile } = certificate("first");
 /** The certificate is for this address. */
@@ -264,9 +256,7 @@ describe(`three nodes under a steady load for ${MINUTES} minutes`, function () {
     for (const owner of ["V8 heap: writer", "SQLite"]) expect(ownersMib[owner], owner).to.be.above(0);
   });
 
-  for (const [measure, maxSlope] of Object.entries(MAX_SLOPES))
-    it(`level off in ${measure}`, () => {
-      const slope = slopeOf(toSeries(samples), MEASURES[measure as Measure]);
-      expect(slope, "the growth per hour").to.be.at.most(maxSlope);
-    });
+  it("level off", () => {
+    expect(findLeaks(toSeries(samples))).to.deep.equal([]);
+  });
 });
