@@ -48,14 +48,15 @@ describe("local node process", () => {
     expect(existsSync(node.pidFile)).to.equal(false);
   });
 
-  it("recognizes a process in the midst of an exec", async function () {
-    if (process.platform !== "linux") this.skip();
-    const script = 'exec sh -c "$0" "$0" "$1"';
-    const child = spawn("sh", ["-c", script, script, node.dataDir], { stdio: "ignore" });
-    children.push(child);
-    writeFileSync(node.pidFile, `${child.pid}\n`);
-    for (let i = 0; i < 2_000; i++) expect(await runningPid(node)).to.equal(child.pid);
-  });
+  // Only /proc shows a process without its arguments during an exec.
+  if (process.platform === "linux")
+    it("recognizes a process in the midst of an exec", async () => {
+      const script = 'exec sh -c "$0" "$0" "$1"';
+      const child = spawn("sh", ["-c", script, script, node.dataDir], { stdio: "ignore" });
+      children.push(child);
+      writeFileSync(node.pidFile, `${child.pid}\n`);
+      for (let i = 0; i < 2_000; i++) expect(await runningPid(node)).to.equal(child.pid);
+    });
 
   it("never stops an unrelated process, even if the PID file names it", async () => {
     const unrelated = await spawnIdle("something else");
