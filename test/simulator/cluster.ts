@@ -321,6 +321,15 @@ export class Cluster {
     this.trace.line(this.loop.nowMs, `${description}: ${nodes.map((node) => node.slice(-2)).join(" ")}`);
   }
 
+  /** Suspends a machine. With `stopsWallClock`, that clock is behind afterwards, until the caller corrects it. */
+  suspend(host: SimulatedHost, durationMs: number, { stopsWallClock }: { stopsWallClock: boolean }): void {
+    this.recordDisruption("machine suspended", [host.id]);
+    this.clusterTime.onSuspend(host, durationMs);
+    if (stopsWallClock) this.clusterTime.jump(host, -durationMs);
+    else this.#failureDetection.onSuspend(host, durationMs);
+    host.suspend(durationMs);
+  }
+
   /**
    * Whether the node has been up, connected and intact since the given time, in which case any node that sent
    * it a request must have waited for the response.
@@ -693,6 +702,7 @@ export class Cluster {
       this.combinations.record("tombstone_gc");
     if (event.kind === "fallback_used" && event.fallbackId === id)
       this.marks.hit("fallback node coordinated");
+    if (event.kind === "node_stalled") this.#failureDetection.onStalled(this.host(id), event.durationMs);
     if (event.kind === "peer_down") this.#onMarkedDown(id, event.peerId as NodeId, event.reason);
     // The node was evicted from the ring, so it restarts with empty databases.
     if (event.kind === "data_abandoned") this.recordDataLoss(this.host(id));

@@ -180,6 +180,8 @@ export type ViolationKind =
   | "forwarded_twice"
   /** A node marked a peer down based on time during which the node itself was paused. */
   | "marked_down_too_early"
+  /** I30: a node has not counted a suspension as a stall, although its wall clock kept running. */
+  | "suspension_unnoticed"
   /** A running node still considers a peer up long after its last message. */
   | "unresponsive_peer_not_detected"
   /** A watcher lacks a change after 1 s on a healthy cluster, or after 20 s if notifications were lost. */

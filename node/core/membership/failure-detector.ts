@@ -19,6 +19,9 @@ import { PeerLatencies } from "./latency.ts";
  * paused or starved therefore does not mark peers down for messages that it failed to read (the idea of
  * Lifeguard, arXiv 1707.00788).
  *
+ * A suspension of the machine is a stall too. The monotonic clock stops meanwhile, so only the wall clock shows it. A
+ * wall clock that is set forward looks the same, which merely delays the work that waits for a time without stalls.
+ *
  * Overload does not cause flapping, because probes wait for neither the disk nor queued data. A busy peer is
  * marked down only if its event loop is blocked for more than half a second, and one response to any request
  * marks it up again.
@@ -83,6 +86,9 @@ interface Peer {
   connected: boolean;
   health: PeerHealth;
   healthySinceMs: number;
+  /** The total of its outages that have ended, and the start of the latest. See `downMs`. */
+  downMs: number;
+  downSinceMs: number;
   /** The ticks of the first call since the peer's last message, and since its last response. NONE if there was none. */
   awaitingMessageSince: number;
   awaitingResponseSince: number;
@@ -98,6 +104,7 @@ const NONE = -1;
 
 interface DetectorDeps {
   readonly monotonicMs: () => number;
+  readonly wallMs: () => number;
   readonly timeoutScale: number;
   /** The age of the oldest write that waits for this node's own disk. */
   readonly oldestWriteAgeMs: () => number;
@@ -115,6 +122,8 @@ export class FailureDetector implements CallObserver {
   #tick = 0;
   /** The time of the last tick, or of `start` before the first tick. */
   #lastTickMs: number | undefined;
+  /** The wall clock at that time. */
+  #lastTickWallMs = 0;
   #startedMs: number | undefined;
   #stallEndMs = Number.NEGATIVE_INFINITY;
   #stalledMs = 0;
@@ -186,6 +195,7 @@ export class FailureDetector implements CallObserver {
   start(): void {
     this.#startedMs = this.#deps.monotonicMs();
     this.#lastTickMs = this.#startedMs;
+    this.#lastTickWallMs = this.#deps.wallMs();
   }
 
   /**
@@ -195,12 +205,14 @@ export class FailureDetector implements CallObserver {
   tick(): { probe: NodeId[]; stalledMs: number } {
     const monotonicMs = this.#deps.monotonicMs();
     const lateMs = monotonicMs - (this.#lastTickMs ?? monotonicMs) - DETECTOR.tickMs;
+    const stallMs = this.#unseenStallMs();
     this.#lastTickMs = monotonicMs;
-    if (lateMs > DETECTOR.stallMs * this.#deps.timeoutScale) {
-      this.#stallEndMs = monotonicMs;
-      this.#stalledMs += lateMs + DETECTOR.tickMs;
-      return { probe: [], stalledMs: lateMs };
-    }
+    this.#lastTickWallMs = this.#deps.wallMs();
+    this.#stalledMs += stallMs;
+    if (stallMs > 0) this.#stallEndMs = monotonicMs;
+    const stalledMs = Math.max(0, stallMs - DETECTOR.tickMs);
+    // The wall clock has no say in which ticks count, so that a wrong one cannot delay the detection of failures.
+    if (lateMs > DETECTOR.stallMs * this.#deps.timeoutScale) return { probe: [], stalledMs };
     this.#tick += 1;
     this.latency.tick(this.#deps.oldestWriteAgeMs());
     const probe: NodeId[] = [];
@@ -213,26 +225,36 @@ export class FailureDetector implements CallObserver {
       peer.probes += 1;
       probe.push(id);
     }
-    return { probe, stalledMs: 0 };
+    return { probe, stalledMs };
   }
 
-  /**
-   * The total of this node's stalls, counting one that no tick has seen yet. A stall may have begun right after
-   * the previous tick, so the entire time since then is included.
-   */
+  /** The total of this node's stalls, counting one that no tick has seen yet. */
   stalledMs(): number {
-    const sinceTickMs = this.#deps.monotonicMs() - (this.#lastTickMs ?? Infinity);
-    const isStalled = sinceTickMs - DETECTOR.tickMs > DETECTOR.stallMs * this.#deps.timeoutScale;
-    return this.#stalledMs + (isStalled ? sinceTickMs : 0);
+    return this.#stalledMs + this.#unseenStallMs();
   }
 
   /** How long this node has run without a stall, counting one that no tick has seen yet. 0 before `start`. */
   stallFreeMs(): number {
-    const monotonicMs = this.#deps.monotonicMs();
-    if (this.#startedMs === undefined || this.#lastTickMs === undefined) return 0;
-    if (monotonicMs - this.#lastTickMs - DETECTOR.tickMs > DETECTOR.stallMs * this.#deps.timeoutScale)
-      return 0;
-    return monotonicMs - Math.max(this.#startedMs, this.#stallEndMs);
+    if (this.#startedMs === undefined || this.#unseenStallMs() > 0) return 0;
+    return this.#deps.monotonicMs() - Math.max(this.#startedMs, this.#stallEndMs);
+  }
+
+  /**
+   * The length of a stall since the last tick, or 0 if there was none. It may have begun right after that tick, so the
+   * entire time since then is included.
+   */
+  #unseenStallMs(): number {
+    const { monotonicMs, wallMs, timeoutScale } = this.#deps;
+    if (this.#lastTickMs === undefined) return 0;
+    const sinceTickMs = Math.max(monotonicMs() - this.#lastTickMs, wallMs() - this.#lastTickWallMs);
+    return sinceTickMs - DETECTOR.tickMs > DETECTOR.stallMs * timeoutScale ? sinceTickMs : 0;
+  }
+
+  /** The total time for which the peer has been down since it first connected, each time from its last message on. */
+  downMs(id: NodeId): number {
+    const peer = this.#peers.get(id);
+    if (peer === undefined) return 0;
+    return peer.downMs + (peer.health.status === "down" ? this.#deps.monotonicMs() - peer.downSinceMs : 0);
   }
 
   /** The reason is "never_connected" for a peer that this process has never been connected to. */
@@ -269,6 +291,8 @@ export class FailureDetector implements CallObserver {
       awaitingResponseSince: NONE,
       lastMessageTick: this.#tick,
       healthySinceMs: 0,
+      downMs: 0,
+      downSinceMs: this.#deps.monotonicMs(),
       onProbation: false,
       probeTick: this.#tick,
       probes: 0,
@@ -325,7 +349,10 @@ export class FailureDetector implements CallObserver {
   #setStatus(id: NodeId, peer: Peer, status: PeerHealth["status"], reason: PeerStatusReason): void {
     const before = peer.health;
     if (before.status === status && before.reason === reason) return;
+    peer.downMs = this.downMs(id);
     peer.health = { status, reason, sinceMs: this.#deps.monotonicMs() };
+    const silentMs = before.status === "down" ? 0 : this.#ticksSince(peer.lastMessageTick) * DETECTOR.tickMs;
+    peer.downSinceMs = peer.health.sinceMs - silentMs;
     if (before.status === "down") peer.healthySinceMs = peer.health.sinceMs;
     peer.probes = 0;
     if (status === "down") peer.probeTick = this.#tick;

@@ -332,6 +332,7 @@ export class HealthMonitor {
     this.#deps = deps;
     this.detector = new FailureDetector({
       monotonicMs: () => deps.clock.monotonicMs(),
+      wallMs: () => deps.clock.wallMs(),
       timeoutScale: deps.timeoutScale,
       oldestWriteAgeMs: deps.oldestWriteAgeMs,
       onChange: (change) => this.#onStatusChange(change),

@@ -24,7 +24,7 @@ import { gcCandidateRowCodec, gcEpochCodec, surveyedKeysCodec, trackingMarkCodec
  * - A version that was already in flight arrives or is dropped within the grace period, provided that the nodes that
  *   handle it are running. If it had arrived, a tracker would have seen it.
  * - A stall delays a version by no more than the stall's length, so the sum of all members' stalls bounds the extra
- *   delay on any path.
+ *   delay on any path. A suspension of the machine counts as a stall.
  *
  * Only the owners get the candidates, so a key costs the same in a cluster of any size. The other members are
  * needed because a fallback node may hold a hint with the value that a tombstone deletes, and they cost four

@@ -60,6 +60,8 @@ export interface TombstoneGcDeps extends Runtime {
   readonly isRecovering: () => boolean;
   /** The total of this process's stalls, including one that has only just ended. */
   readonly stalledMs: () => number;
+  /** See `FailureDetector.downMs`. */
+  readonly downMs: (peer: NodeId) => number;
   readonly settings: NodeSettings;
 }
 
@@ -261,6 +263,7 @@ class Round {
    */
   async #awaitGracePeriod(): Promise<(row: GcCandidateRow) => boolean> {
     const { clock, timers } = this.#deps;
+    const downBefore = new Map(this.#members.map((id) => [id, this.#deps.downMs(id)]));
     const first = await this.#survey(undefined);
     const startMs = clock.monotonicMs();
     const graceMs = Math.max(...Array.from(first.values(), (response) => response.graceMs));
@@ -270,7 +273,7 @@ class Round {
     for (;;) {
       const waitedMs = clock.monotonicMs() - startMs;
       const second = await this.#survey(first);
-      const requiredMs = graceMs + this.#sumStalls(first, second, graceMs);
+      const requiredMs = graceMs + this.#sumStalls({ first, second, downBefore }, graceMs);
       if (waitedMs >= GRACE_MARGIN * requiredMs) return this.#findKeysOnOtherNodes(second);
       await sleep(Math.max(RETRY_MS, startMs + GRACE_MARGIN * requiredMs - clock.monotonicMs()), timers);
     }
@@ -279,12 +282,19 @@ class Round {
   /**
    * Returns the sum of all members' stalls between the surveys. Aborts the round if a member has restarted, or if the
    * sum exceeds `limitMs`, so that nodes that keep stalling cannot extend the round forever.
+   *
+   * A virtual machine can be suspended with all its clocks, and then reports no stall. So a member counts as stalled for
+   * at least as long as this node has found it down.
    */
-  #sumStalls(first: Survey, second: Survey, limitMs: number): number {
+  #sumStalls(
+    { first, second, downBefore }: { first: Survey; second: Survey; downBefore: ReadonlyMap<NodeId, number> },
+    limitMs: number,
+  ): number {
     const stalls = Array.from(second, ([node, { mark, stalledMs }]) => {
       const before = first.get(node)!;
       if (mark.writerId !== before.mark.writerId) throw new RoundAborted("interrupted", node);
-      return { node, ms: stalledMs - before.stalledMs };
+      const downMs = this.#deps.downMs(node) - downBefore.get(node)!;
+      return { node, ms: Math.max(stalledMs - before.stalledMs, downMs) };
     });
     const totalMs = stalls.reduce((sum, { ms }) => sum + ms, 0);
     if (totalMs <= limitMs) return totalMs;

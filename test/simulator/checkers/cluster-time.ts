@@ -27,6 +27,8 @@ export class ClusterTimeChecker {
   readonly #cluster: ClusterTimeDeps;
   /** By node, the offsets that its wall clock had before each jump. A peer may still have a sample of any of them. */
   readonly #formerOffsetsMs = new Map<NodeId, number[]>();
+  /** By node, its latest suspension. `endMs` is virtual time. */
+  readonly #suspensions = new Map<NodeId, { readonly endMs: number; readonly durationMs: number }>();
 
   constructor(cluster: ClusterTimeDeps) {
     this.#cluster = cluster;
@@ -40,6 +42,11 @@ export class ClusterTimeChecker {
   jump({ id, hardwareClock }: SimulatedHost, byMs: number): void {
     this.#formerOffsetsMs.set(id, [...(this.#formerOffsetsMs.get(id) ?? []), hardwareClock.wallOffsetMs]);
     hardwareClock.wallOffsetMs += byMs;
+  }
+
+  /** A sample advances with the monotonic clock, so one from before a suspension is behind by its length. */
+  onSuspend({ id }: SimulatedHost, durationMs: number): void {
+    this.#suspensions.set(id, { endMs: this.#cluster.loop.nowMs + durationMs, durationMs });
   }
 
   /** Must be called for each new process. Returns the check of a reading, and of the margin that it adds to a TTL. */
@@ -69,7 +76,10 @@ export class ClusterTimeChecker {
           this.#cluster.host(id).hardwareClock.wallOffsetMs,
         ];
         const driftMs = id === self ? 0 : (nowMs - heardMs.get(id)!) * scenario.clockDrift;
-        return { minMs: Math.min(...offsetsMs) - driftMs, maxMs: Math.max(...offsetsMs) + driftMs };
+        const { endMs = -Infinity, durationMs = 0 } = this.#suspensions.get(self) ?? {};
+        const sampledMs = id === self ? nowMs - MEASURE_INTERVAL_MS : heardMs.get(id)!;
+        const lagMs = driftMs + (sampledMs < endMs ? durationMs : 0);
+        return { minMs: Math.min(...offsetsMs) - lagMs, maxMs: Math.max(...offsetsMs) + driftMs };
       });
       // Of an even number of clocks the earlier median counts, and a margin reaches the later one.
       const middle = (clocks.length - (marginMs > 0 ? 0 : 1)) >> 1;

@@ -1,5 +1,6 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { ViolationKind } from "../violation.ts";
+import type { Incarnation } from "../../support/virtual/world/incarnation.ts";
 import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 
 /**
@@ -9,10 +10,14 @@ import type { SimulatedHost } from "../../support/virtual/world/simulated-host.t
  * A node may mark an unresponsive peer down only if its own process was running during the timeout. It must
  * mark the peer down soon after a request gets no response, and may take slightly longer if it sends no
  * requests.
+ *
+ * I30: a node whose wall clock has kept running reports a suspension as a stall, as soon as it runs again.
  */
 export class FailureDetectionChecker {
   readonly #reportViolation: (kind: ViolationKind, detail: string) => void;
   readonly #links = new Map<NodeId, Map<NodeId, Link>>();
+  /** The suspensions that have not been reported yet. `atMs` is running time. */
+  readonly #suspensions = new Map<Incarnation | undefined, { atMs: number; durationMs: number }>();
 
   constructor(reportViolation: (kind: ViolationKind, detail: string) => void) {
     this.#reportViolation = reportViolation;
@@ -24,6 +29,16 @@ export class FailureDetectionChecker {
     link.lastSeenMs = host.runningMs;
     link.pausesAtLastSeen = host.pauses;
     link.firstRequestMs = undefined;
+  }
+
+  /** Call this just before the host is suspended. */
+  onSuspend(host: SimulatedHost, durationMs: number): void {
+    this.#suspensions.set(host.incarnation, { atMs: host.runningMs, durationMs });
+  }
+
+  onStalled({ incarnation }: SimulatedHost, durationMs: number): void {
+    if (durationMs + TICK_MS >= (this.#suspensions.get(incarnation)?.durationMs ?? 0))
+      this.#suspensions.delete(incarnation);
   }
 
   onMarkedDown(host: SimulatedHost, peer: NodeId): void {
@@ -41,6 +56,8 @@ export class FailureDetectionChecker {
    * status.
    */
   onRequest(host: SimulatedHost, peer: NodeId): void {
+    if (host.runningMs - (this.#suspensions.get(host.incarnation)?.atMs ?? Infinity) > 2 * TICK_MS)
+      this.#reportViolation("suspension_unnoticed", `${host.id.slice(-2)} has reported no stall`);
     const firstRequestMs = (this.#link(host, peer).firstRequestMs ??= host.runningMs);
     const sinceLastSeenMs = this.#sinceLastSeenMs(host, peer);
     const pendingMs = host.runningMs - firstRequestMs;

@@ -60,6 +60,25 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "suspension_not_a_stall",
+    breaks: "a node measures its stalls only with its monotonic clock, which stops while it is suspended",
+    needs: RACES,
+    edits: [
+      {
+        file: "node/core/membership/failure-detector.ts",
+        search: "wallMs() - this.#lastTickWallMs)",
+        replace: "0)",
+      },
+    ],
+  },
+  {
+    name: "gc_trusts_stopped_clocks",
+    breaks:
+      "a GC round counts only the stalls that members report, although all their clocks may have stopped",
+    needs: RACES,
+    edits: [{ file: ROUND, search: "before.stalledMs, downMs)", replace: "before.stalledMs, 0 * downMs)" }],
+  },
+  {
     name: "gc_ignores_down_member",
     breaks: "a GC round proceeds without the members that are down",
     edits: [

@@ -48,16 +48,24 @@ const RACES: Record<string, (race: Race) => Promise<void>> = {
     new FaultExecutor(cluster).inject({ kind: "kill", node: fallback.id, downMs: 1 });
   },
 
-  /** The hint leaves the sender's queue after the grace period, of which the sender has run for only a quarter. */
+  /**
+   * The hint leaves the sender's queue after the grace period, of which the sender has run for only a quarter. Its process
+   * was paused, or its machine was suspended with one or both of its clocks.
+   */
   async stalledSender({ cluster, sender, deliver, afterSurvey }) {
     await afterSurvey();
-    new FaultExecutor(cluster).inject({
-      kind: "pause",
-      node: sender.id,
-      durationMs: 0.85 * TOMBSTONE_GC_GRACE_MS,
-    });
+    const durationMs = 0.85 * TOMBSTONE_GC_GRACE_MS;
+    const stoppedClocks = cluster.random.fork("stopped clocks").pick(["none", "monotonic", "both"]);
+    const stopsWallClock = stoppedClocks === "both";
+    if (stoppedClocks === "none")
+      new FaultExecutor(cluster).inject({ kind: "pause", node: sender.id, durationMs });
+    else cluster.suspend(sender, durationMs, { stopsWallClock });
     await cluster.sleep(1.1 * TOMBSTONE_GC_GRACE_MS);
     deliver();
+    if (!stopsWallClock) return;
+    // NTP corrects the wall clock only after the round could have ended.
+    await cluster.sleep(0.25 * TOMBSTONE_GC_GRACE_MS);
+    cluster.clusterTime.jump(sender, durationMs);
   },
 };
 

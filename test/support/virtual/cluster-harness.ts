@@ -330,6 +330,11 @@ export class TestNode {
     this.#host.pause(durationMs);
   }
 
+  /** Suspends the machine, whose monotonic clock stops meanwhile. */
+  suspend(durationMs: number): void {
+    this.#host.suspend(durationMs);
+  }
+
   /** Turns on a background task that is off. */
   enable(task: Task): void {
     const [name, ...methods] = TASKS[task];

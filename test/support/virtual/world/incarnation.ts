@@ -12,9 +12,22 @@ export class Incarnation implements EventOwner {
   readonly number: number;
   alive = true;
   pausedUntilMs = 0;
+  #suspendedMs = 0;
+  #suspendedUntilMs = 0;
 
   constructor(nodeId: NodeId, number: number) {
     this.nodeId = nodeId;
     this.number = number;
+  }
+
+  /** Stops `awakeMs` for `durationMs` from the virtual time `nowMs`. Suspensions must not overlap. */
+  suspend(nowMs: number, durationMs: number): void {
+    this.#suspendedMs += durationMs;
+    this.#suspendedUntilMs = nowMs + durationMs;
+  }
+
+  /** The virtual time `nowMs` without the suspensions so far. It drives the monotonic clock and the timers. */
+  awakeMs(nowMs: number): number {
+    return Math.max(nowMs, this.#suspendedUntilMs) - this.#suspendedMs;
   }
 }

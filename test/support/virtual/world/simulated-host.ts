@@ -107,7 +107,7 @@ export class SimulatedHost {
     const { id, zone, loop, network, observer } = this.#deps;
     const incarnation = new Incarnation(id, ++this.#incarnationCount);
     const random = this.#deps.random.fork("life", incarnation.number);
-    const clock = new SkewedClock(loop, this.hardwareClock);
+    const clock = new SkewedClock(loop, this.hardwareClock, incarnation);
     const timers = new SkewedTimers(loop, this.hardwareClock, incarnation);
     const { pipe: writer, opened } = this.#startWriter(incarnation, random, clock);
     const readers = Array.from({ length: READER_THREADS }, (_, i) =>
@@ -198,6 +198,12 @@ export class SimulatedHost {
     const untilMs = Math.max(incarnation.pausedUntilMs, nowMs + durationMs);
     this.#pausedMs += untilMs - Math.max(incarnation.pausedUntilMs, nowMs);
     incarnation.pausedUntilMs = untilMs;
+  }
+
+  /** A pause during which the monotonic clock and the timers stop too, as on a laptop whose lid is closed. */
+  suspend(durationMs: number): void {
+    this.pause(durationMs);
+    this.#incarnation?.suspend(this.#deps.loop.nowMs, durationMs);
   }
 
   /** The number of pauses so far. */

@@ -20,9 +20,11 @@ export interface HardwareClock {
 export class SkewedClock implements Clock {
   readonly #loop: EventLoop;
   readonly #hardwareClock: HardwareClock;
+  readonly #owner: Incarnation;
   readonly #originMs: number;
 
-  constructor(loop: EventLoop, hardwareClock: HardwareClock) {
+  constructor(loop: EventLoop, hardwareClock: HardwareClock, owner: Incarnation) {
+    this.#owner = owner;
     this.#loop = loop;
     this.#hardwareClock = hardwareClock;
     this.#originMs = loop.nowMs;
@@ -30,7 +32,7 @@ export class SkewedClock implements Clock {
 
   monotonicMs(): number {
     const { uptimeMs = 1_000, rate } = this.#hardwareClock;
-    return uptimeMs + (this.#loop.nowMs - this.#originMs) * rate;
+    return uptimeMs + (this.#owner.awakeMs(this.#loop.nowMs) - this.#originMs) * rate;
   }
 
   wallMs(): number {
@@ -57,7 +59,16 @@ export class SkewedTimers implements Timers {
   }
 
   after(delayMs: number, run: () => void): CancelTimer {
-    return this.#loop.after(Math.max(RESOLUTION_MS, delayMs) / this.#hardwareClock.rate, run, this.#owner);
+    const waitMs = Math.max(RESOLUTION_MS, delayMs) / this.#hardwareClock.rate;
+    const dueMs = this.#owner.awakeMs(this.#loop.nowMs) + waitMs;
+    const fire = (): void => {
+      // A suspension leaves some of the delay.
+      const remainingMs = dueMs - this.#owner.awakeMs(this.#loop.nowMs);
+      if (remainingMs < RESOLUTION_MS) run();
+      else cancel = this.#loop.after(remainingMs, fire, this.#owner);
+    };
+    let cancel = this.#loop.after(waitMs, fire, this.#owner);
+    return () => cancel();
   }
 
   soon(run: () => void): void {

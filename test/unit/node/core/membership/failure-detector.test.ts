@@ -17,6 +17,7 @@ class DetectorHarness {
   readonly probes: { atMs: number; peer: string }[] = [];
   readonly detector: FailureDetector;
   monotonicMs = 0;
+  wallOffsetMs = 0;
   stalls = 0;
   /**
    * Whether a peer responds to probes. The response is immediate and is reported like that of any other call.
@@ -28,6 +29,7 @@ class DetectorHarness {
       timeoutScale,
       oldestWriteAgeMs: () => 0,
       monotonicMs: () => this.monotonicMs,
+      wallMs: () => this.monotonicMs + this.wallOffsetMs,
       onChange: (change) => void this.changes.push(change),
     });
     this.detector.start();
@@ -75,6 +77,7 @@ describe("failure detector", () => {
   it("treats a peer as down until it first connects, and again after it disconnects", () => {
     const detector = new FailureDetector({
       monotonicMs: () => 7,
+      wallMs: () => 7,
       timeoutScale: 1,
       oldestWriteAgeMs: () => 0,
       onChange: () => undefined,
@@ -115,6 +118,31 @@ describe("failure detector", () => {
     expect(harness.detector.stallFreeMs()).to.equal(13_200);
     harness.stall(5_400);
     expect(harness.detector.stallFreeMs()).to.equal(0);
+  });
+
+  it("counts a suspension as a stall, even before its next tick, but not a wall clock that is set back", () => {
+    const harness = new DetectorHarness();
+    const { detector } = harness;
+    harness.responds = () => true;
+    harness.run(1_000);
+    harness.wallOffsetMs -= 60_000;
+    harness.run(1_000);
+    expect([detector.stalledMs(), detector.stallFreeMs()]).to.deep.equal([0, 2_000]);
+    harness.wallOffsetMs += 60_000;
+    expect([detector.stalledMs(), detector.stallFreeMs()]).to.deep.equal([60_000, 0]);
+    harness.run(1_000);
+    expect([detector.stalledMs(), detector.stallFreeMs(), harness.stalls]).to.deep.equal([60_200, 800, 1]);
+  });
+
+  it("adds up the time for which a peer is down, from its last message on", () => {
+    const harness = new DetectorHarness();
+    harness.run(5_000);
+    harness.detector.disconnected(peer);
+    harness.run(1_000);
+    harness.detector.connected(peer);
+    harness.responds = () => true;
+    harness.run(5_000);
+    expect(harness.detector.downMs(peer)).to.equal(6_000);
   });
 
   it("keeps a peer up while its responses wait for its disk, as long as it responds to probes", () => {

@@ -237,6 +237,20 @@ describe("tombstone GC", () => {
     expect(countRows()).to.equal(0);
   });
 
+  for (const { machine, stopsWallClock } of [
+    { machine: "a laptop, whose wall clock keeps running", stopsWallClock: false },
+    { machine: "a virtual machine whose clocks all stop", stopsWallClock: true },
+  ])
+    it(`extends the grace period by the suspension of ${machine}`, async () => {
+      await beginRounds([initiator]);
+      fallback.suspend(GRACE_MS / 2);
+      if (stopsWallClock) fallback.hardwareClock.wallOffsetMs -= GRACE_MS / 2;
+      await cluster.advance(1.5 * GRACE_MS - 2 * INTERVAL_MS);
+      expect(countRows()).to.equal(ALL_ROWS);
+      await cluster.advance(6 * INTERVAL_MS);
+      expect(initiator.row("key-0")).to.equal(undefined);
+    });
+
   it("aborts a round whose members stall for longer than its grace period", async () => {
     await beginRounds();
     fallback.pause(GRACE_MS + 500);
