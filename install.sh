@@ -65,6 +65,7 @@ faults() {
   namespaces
   clients
   commands chromium:chromium
+  [ -x /sbin/mkfs.ext4 ] || debian="$debian e2fsprogs"
   [ -e /usr/share/iso-codes/json ] || debian="$debian iso-codes"
   has prometheus && has promtool || prometheus=prometheus
 }
