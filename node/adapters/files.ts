@@ -3,6 +3,7 @@ import { readFileSync, statSync } from "node:fs";
 import { open, rename, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { AclStore, AckLogStore, RingStore } from "../core/ports/runtime.ts";
+import { abortAfterFailedSync, syncDirectoryAsync } from "./sync.ts";
 
 /** File-backed stores for the ring state, the ACL and the ack log. */
 
@@ -59,7 +60,7 @@ class ChecksummedFile {
       await rm(temporary, { force: true });
       throw error;
     }
-    await syncDirectory(dirname(this.#path));
+    await syncDirectoryAsync(dirname(this.#path));
   }
 }
 
@@ -80,18 +81,9 @@ async function writeDurably(path: string, bytes: Uint8Array): Promise<void> {
   const file = await open(path, "w", 0o600);
   try {
     await file.writeFile(bytes);
-    await file.sync();
+    await file.sync().catch((error: unknown) => abortAfterFailedSync(path, error));
   } finally {
     await file.close();
-  }
-}
-
-async function syncDirectory(path: string): Promise<void> {
-  const directory = await open(path, "r");
-  try {
-    await directory.sync();
-  } finally {
-    await directory.close();
   }
 }
 
@@ -131,7 +123,7 @@ export class FileAccessStore implements AclStore {
     await this.#file.save(bytes);
     if (exists(this.#markerPath)) return;
     await writeDurably(this.#markerPath, new Uint8Array(0));
-    await syncDirectory(dirname(this.#path));
+    await syncDirectoryAsync(dirname(this.#path));
   }
 }
 

@@ -1,17 +1,9 @@
 import { randomUUID } from "node:crypto";
-import {
-  closeSync,
-  existsSync,
-  fsyncSync,
-  mkdirSync,
-  openSync,
-  readFileSync,
-  renameSync,
-  writeFileSync,
-} from "node:fs";
+import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { formatNodeIdentity, parseNodeIdentity } from "../../common/node-identity.ts";
 import { type NodeId, parseNodeId } from "../core/node-id.ts";
 import { storageFiles } from "./sqlite/data-dir.ts";
+import { syncDirectory } from "./sync.ts";
 
 /**
  * The node's identity, written once to node.json on its volume, separately from the databases. A pod's name
@@ -74,10 +66,5 @@ export function writeIdentity(dataDir: string, id: NodeId): void {
   writeFileSync(temporary, formatNodeIdentity(id), { mode: 0o600, flush: true });
   renameSync(temporary, path);
   // The rename is durable only after the directory is fsynced.
-  const directory = openSync(dataDir, "r");
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
-  }
+  syncDirectory(dataDir);
 }

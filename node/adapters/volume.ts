@@ -32,12 +32,13 @@ import {
   salvageFiles,
   storageFiles,
   StorageLock,
-  syncDirectory,
 } from "./sqlite/data-dir.ts";
+import { spaceOf } from "./sqlite/disk-space.ts";
 import { FileCheck } from "./sqlite/file-check.ts";
 import { requireSalvageable, salvageDatabase } from "./sqlite/salvage.ts";
 import { FAILING_DISK_ADVICE, salvageAdvice } from "./sqlite/schema.ts";
 import { startStorage, type Storage, type StorageOptions } from "./sqlite/threads.ts";
+import { syncDirectory } from "./sync.ts";
 
 /**
  * Opens the files of a node's data directory, and decides what happens if one is unusable. A database with an
@@ -313,9 +314,10 @@ export class Volume {
   }
 
   #isFull(): boolean {
-    const { bavail, bsize, files, ffree } = statfsSync(this.#nearestDirectory());
+    const statistics = statfsSync(this.#nearestDirectory());
+    const { files, ffree } = statistics;
     // File systems that allocate inodes on demand report a total of 0.
-    return bavail * bsize < MIN_STARTUP_BYTES || (files > 0 && ffree < MIN_STARTUP_INODES);
+    return spaceOf(statistics).freeBytes < MIN_STARTUP_BYTES || (files > 0 && ffree < MIN_STARTUP_INODES);
   }
 
   /** The data directory, or its nearest ancestor if it could not be created. */

@@ -31,6 +31,13 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
       throttleBy: code,
     }),
   },
+  disk_error: {
+    log: ({ operation, message }) => ({
+      level: "error",
+      message: `the ${operation} failed: ${message}`,
+      throttleBy: operation,
+    }),
+  },
   row_corrupt: {
     count: ({ corruptRows }, { database }) => corruptRows.inc({ database }),
     log: ({ database }) => ({

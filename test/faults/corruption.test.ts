@@ -225,7 +225,7 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
     await eventually(async () => expect(await issue("data_quarantined")).to.equal(undefined));
   });
 
-  for (const operation of ["read", "read-pages", "write", "sync"])
+  for (const operation of ["read", "read-pages", "write"])
     it(`the operation "${operation}" fails with EIO for a while`, async () => {
       await reset();
       const control = path.join(harness.directory, operation);
@@ -248,6 +248,21 @@ describe("cluster: storage faults on one of three nodes, N=3 R=2 W=2", function 
       await expectHealed();
       expect((await status(victim)).storage.quarantined).to.deep.equal([]);
     });
+
+  it("a sync fails with EIO: acknowledges nothing more, exits, and heals at its next start", async () => {
+    await reset();
+    const control = path.join(harness.directory, "sync");
+    await start(failingDisk());
+    await expectHealed();
+    writeFileSync(control, "");
+    expect(await write(healthyClient, 3).then(() => "acknowledged", String)).to.not.equal("acknowledged");
+    await eventually(async () => expect(await runningPid(victim)).to.equal(undefined));
+    expect(logTail(victim, 3)).to.include('"event":"sync_failed"');
+    rmSync(control);
+    await start();
+    await expectHealed();
+    expect((await status(victim)).storage.quarantined).to.deep.equal([]);
+  });
 
   it("reads beyond the first page fail with EIO at startup: says so, and keeps the file even if its salvage is due", async () => {
     await reset();

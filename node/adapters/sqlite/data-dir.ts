@@ -1,18 +1,10 @@
-import {
-  closeSync,
-  existsSync,
-  fsyncSync,
-  mkdirSync,
-  openSync,
-  readdirSync,
-  renameSync,
-  truncateSync,
-} from "node:fs";
+import { existsSync, mkdirSync, readdirSync, renameSync, truncateSync } from "node:fs";
 import { readdir, stat } from "node:fs/promises";
 import { basename, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { NODE_IDENTITY_FILE } from "../../../common/node-identity.ts";
 import { DatabaseError, type VolumePart } from "../../core/ports/database.ts";
+import { syncDirectory } from "../sync.ts";
 import { FAILING_DISK_ADVICE, isCorruptionError, salvageRequestPath, toDatabaseFailure } from "./schema.ts";
 
 /** The layout of a node's data directory, its lock, and the quarantine of unusable files. */
@@ -217,13 +209,4 @@ export async function listQuarantinedData(dataDir: string): Promise<QuarantinedD
     for (const file of await readdir(join(dataDir, name)))
       bytes += (await stat(join(dataDir, name, file))).size;
   return { directories, bytes };
-}
-
-export function syncDirectory(path: string): void {
-  const directory = openSync(path, "r");
-  try {
-    fsyncSync(directory);
-  } finally {
-    closeSync(directory);
-  }
 }

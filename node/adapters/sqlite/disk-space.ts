@@ -1,7 +1,9 @@
 import { randomFillSync } from "node:crypto";
+import { rmSync, type StatsFs } from "node:fs";
 import { open, rm, stat, statfs } from "node:fs/promises";
 import type { Reserve } from "../../core/ports/replica-store.ts";
 import type { CancelTimer, Clock, Timers } from "../../core/ports/runtime.ts";
+import { abortAfterFailedSync } from "../sync.ts";
 
 /**
  * Makes the node read-only before its disk fills up, and writable again when space is available. Free space
@@ -28,6 +30,8 @@ interface WatermarkOptions {
   readonly clock: Clock;
   /** Called on every mode change. `reason` explains the read-only mode to clients and administrators. */
   onChange(mode: StorageMode, reason: string): void;
+  /** Receives the file system errors of the ballast and of the polls, none of which stops the node. */
+  onError(operation: string, error: Error): void;
   /** Called after every poll. */
   onPoll(freeBytes: number, reserve: Reserve): Promise<void>;
   /** Returns the space of the write-ahead logs to the volume. */
@@ -156,7 +160,9 @@ export class DiskWatermark {
     const afterDeletes = reusableBytes() + TRUNCATION_RATIO * minFreeBytes;
     this.#truncationBytes = Math.min(afterDeletes, RESUME_VOLUME_RATIO * minFreeBytes);
     this.#options.onChange("read_only", reason);
-    await removeBallast(this.#options.ballastPath).catch(ignoreFileSystemError);
+    await removeBallast(this.#options.ballastPath).catch((error: unknown) =>
+      this.#report("removal of the ballast", error),
+    );
   }
 
   async #enterReadWrite(): Promise<void> {
@@ -168,7 +174,9 @@ export class DiskWatermark {
 
   async #createBallast(): Promise<void> {
     const { ballastPath, ballastBytes } = this.#options;
-    await createBallast(ballastPath, ballastBytes).catch(ignoreFileSystemError);
+    await createBallast(ballastPath, ballastBytes).catch((error: unknown) =>
+      this.#report("creation of the ballast", error),
+    );
   }
 
   /**
@@ -178,12 +186,17 @@ export class DiskWatermark {
     const { measureFreeBytes, dataDir } = this.#options;
     try {
       if (measureFreeBytes !== undefined) return await measureFreeBytes();
-      const { bavail, bsize } = await statfs(dataDir);
-      return bavail * bsize;
+      return spaceOf(await statfs(dataDir)).freeBytes;
     } catch (error) {
-      ignoreFileSystemError(error);
+      this.#report("measurement of free space", error);
       return undefined;
     }
+  }
+
+  /** File system errors are recognized by their code. Any other error is a bug and is rethrown. */
+  #report(operation: string, error: unknown): void {
+    if (!(error instanceof Error && "code" in error)) throw error;
+    this.#options.onError(operation, error);
   }
 
   #describeLowSpace(free: number): string {
@@ -194,11 +207,16 @@ export class DiskWatermark {
 }
 
 /**
- * Swallows file system errors, recognized by their code, because failed commits already report a failing
- * disk. Any other error is a bug and is rethrown.
+ * The size of a volume, and how much of it unprivileged users can still fill. The counts are in units of `frsize`, which
+ * can be far smaller than `bsize`. Older releases of Node.js do not report it.
  */
-function ignoreFileSystemError(error: unknown): void {
-  if (!(error instanceof Error && "code" in error)) throw error;
+export function spaceOf({
+  blocks,
+  bavail,
+  bsize,
+  frsize = bsize,
+}: StatsFs & { readonly frsize?: number }): Record<"totalBytes" | "freeBytes", number> {
+  return { totalBytes: blocks * frsize, freeBytes: bavail * frsize };
 }
 
 // The ballast is a file that only reserves space. On a full disk SQLite can neither delete nor checkpoint, so
@@ -217,7 +235,14 @@ async function createBallast(path: string, bytes: number): Promise<void> {
     for (let written = 0; written < bytes; written += CHUNK_BYTES) {
       await file.write(randomFillSync(new Uint8Array(Math.min(CHUNK_BYTES, bytes - written))));
     }
-    await file.datasync();
+    await file.datasync().catch((error: unknown) => {
+      try {
+        // The next start would judge the file by its size, although it reserves nothing.
+        rmSync(path);
+      } finally {
+        abortAfterFailedSync(path, error);
+      }
+    });
   } finally {
     await file.close();
   }
@@ -239,8 +264,7 @@ export function defaultHintLimit(volumeBytes: number, maxBytes: number): number 
 /** The size of the volume of `directory` in bytes, or undefined if it cannot be queried. */
 export async function measureVolume(directory: string): Promise<number | undefined> {
   try {
-    const { blocks, bsize } = await statfs(directory);
-    return blocks * bsize;
+    return spaceOf(await statfs(directory)).totalBytes;
   } catch (error) {
     if (!(error instanceof Error && "code" in error)) throw error;
     return undefined;

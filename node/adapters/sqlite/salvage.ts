@@ -8,8 +8,10 @@ import { Salvage, type SalvageResult } from "../../core/storage/salvage.ts";
 import { upgradeRow } from "../../migrations/migrations.ts";
 import { readSchemaVersion } from "../file-formats.ts";
 import { CryptoRandom, md5Digester } from "../runtime.ts";
-import { rejectIfRecurring, salvageFiles, storageFiles, syncDirectory, walPath } from "./data-dir.ts";
+import { syncDirectory } from "../sync.ts";
+import { rejectIfRecurring, salvageFiles, storageFiles, walPath } from "./data-dir.ts";
 import { SqliteDatabase } from "./database.ts";
+import { spaceOf } from "./disk-space.ts";
 import { type Cell, PageReader, type TreePage } from "./page-reader.ts";
 import { IDENTITY_COPY_ID, IDENTITY_SEQ, isPosition, restoreIdentity, toRow } from "./tables.ts";
 
@@ -29,11 +31,11 @@ export function requireSalvageable(dataDir: string, name: DatabaseName): void {
   rejectIfRecurring(dataDir, path, Date.now());
   const walBytes = statSync(walPath(path), { throwIfNoEntry: false })?.size ?? 0;
   const neededBytes = statSync(path).size + walBytes + SPARE_BYTES;
-  const { bavail, bsize } = statfsSync(dataDir);
-  if (bavail * bsize >= neededBytes) return;
+  const { freeBytes } = spaceOf(statfsSync(dataDir));
+  if (freeBytes >= neededBytes) return;
   throw new Error(
     `Salvaging ${path} needs ${formatBytes(neededBytes)} of free space, but its volume has ` +
-      `${formatBytes(bavail * bsize)}. Expand the volume, and keep the file: it may have the last copy of some keys.`,
+      `${formatBytes(freeBytes)}. Expand the volume, and keep the file: it may have the last copy of some keys.`,
   );
 }
 

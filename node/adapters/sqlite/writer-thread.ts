@@ -6,7 +6,7 @@ import { GroupCommit } from "../../core/storage/writer/group-commit.ts";
 import { CryptoRandom, md5Digester, wallClock } from "../runtime.ts";
 import { SHARED, storageFiles } from "./data-dir.ts";
 import { SqliteDatabase } from "./database.ts";
-import { PortPipe, reportBeyondRepair, serveThread } from "./worker.ts";
+import { PortPipe, reportBeyondRepair, serveThread, tryCheckpoint } from "./worker.ts";
 
 /**
  * The only thread that writes. It just relays messages; core/storage forms the batches and acknowledges them.
@@ -54,11 +54,14 @@ serveThread(() => {
     clock: wallClock,
   });
 
+  const restartData = (): void => tryCheckpoint(files.data, () => data.restartWal(RESTART_WAIT_MS));
+  const restartHints = (): void => tryCheckpoint(files.hints, () => hints.restartWal(RESTART_WAIT_MS));
+
   function commitAll(): void {
     while (engine.apply()) {
       engine.commit();
-      if (Atomics.exchange(shared, SHARED.restartData, 0) === 1) data.restartWal(RESTART_WAIT_MS);
-      if (Atomics.exchange(shared, SHARED.restartHints, 0) === 1) hints.restartWal(RESTART_WAIT_MS);
+      if (Atomics.exchange(shared, SHARED.restartData, 0) === 1) restartData();
+      if (Atomics.exchange(shared, SHARED.restartHints, 0) === 1) restartHints();
       pipe.drain();
     }
   }
@@ -70,6 +73,9 @@ serveThread(() => {
       opened: engine.opened,
     },
     close: () => {
+      // Closing would checkpoint too, but SQLite would discard any error.
+      restartData();
+      restartHints();
       data.close();
       hints.close();
     },

@@ -327,6 +327,8 @@ export type StorageEvent =
       readonly durationMs: number;
     }
   | { readonly kind: "commit_failed"; readonly code: string; readonly message: string }
+  /** An operation on the disk that no request waits for, such as a checkpoint, has failed. */
+  | { readonly kind: "disk_error"; readonly operation: string; readonly message: string }
   | { readonly kind: "row_corrupt"; readonly database: "data" | "hints" }
   /** See storage/undecodable.ts. `position` is in hex, and `reason` is the decoder's error. */
   | {

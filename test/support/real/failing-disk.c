@@ -2,7 +2,8 @@
  * An LD_PRELOAD library that makes SQLite's I/O fail with EIO. While a file named "read", "write" or "sync"
  * exists in the directory FAILING_DISK_CONTROL, that operation fails for every file under FAILING_DISK_ROOT.
  * "read-pages" spares reads within the first 4 KiB, as if those were cached. "read-sector" fails only the reads
- * of the first 4 KiB of the file with the inode number FAILING_DISK_INODE.
+ * of the first 4 KiB of the file with the inode number FAILING_DISK_INODE. "write-database" spares the WALs, by
+ * failing only writes of whole, aligned pages, so that commits succeed and checkpoints fail.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -38,6 +39,7 @@ ssize_t pread64(int fd, void *buffer, size_t count, off64_t offset) {
 }
 
 ssize_t pwrite64(int fd, const void *buffer, size_t count, off64_t offset) {
+  if (count == 4096 && offset % 4096 == 0 && fails("write-database", fd)) return -1;
   return fails("write", fd) ? -1 : NEXT(pwrite64)(fd, buffer, count, offset);
 }
 

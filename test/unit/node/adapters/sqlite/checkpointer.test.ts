@@ -105,10 +105,10 @@ describe("Checkpointer", () => {
     it(`${isShrinkable ? "releases" : "keeps"} the free pages of a file that ${isShrinkable ? "is" : "is not"} shrinkable`, () => {
       const path = join(dir, "hints.db");
       const hints = new SqliteDatabase({ path, role: "write", cacheBytes: 1 << 20, isShrinkable });
-      // Every sync of this descriptor fails, which must be harmless.
+      const hintsDescriptor = openSync(path, "r+");
       const shrinking = new Checkpointer({
         path,
-        descriptor: 1_000_000,
+        descriptor: hintsDescriptor,
         restartPages: RESTART_PAGES,
         requestRestart: () => undefined,
       });
@@ -125,6 +125,7 @@ describe("Checkpointer", () => {
       expect(hints.scan(undefined, 100)).to.have.deep.members(storedRows);
       shrinking.close();
       hints.close();
+      closeSync(hintsDescriptor);
       const raw = new Sqlite(path);
       expect(raw.pragma("integrity_check", { simple: true })).to.equal("ok");
       raw.close();

@@ -1,6 +1,9 @@
-import { existsSync, mkdtempSync, rmSync, statSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync } from "node:fs";
+import fs from "node:fs/promises";
+import { syncBuiltinESMExports } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { mock } from "node:test";
 import { expect } from "chai";
 import {
   DiskWatermark,
@@ -48,6 +51,7 @@ describe("DiskWatermark", () => {
         soon: (run) => run(),
       },
       onChange: (mode, reason) => changes.push(`${mode}: ${reason}`),
+      onError: (operation, error) => changes.push(`${operation}: ${error.message}`),
       onPoll: async (_, level) => void ([polls, reserve] = [polls + 1, level]),
       truncateLogs: () => void (truncations += 1),
       measureFreeBytes: async () => free,
@@ -86,6 +90,13 @@ describe("DiskWatermark", () => {
     expect(existsSync(ballastPath)).to.equal(false);
     expect(changes).to.have.length(1);
     expect(changes[0]).to.include("99999 bytes are free").and.include("expand the volume").and.include(dir);
+  });
+
+  it("reports a ballast that cannot be written, and accepts writes without it", async () => {
+    mkdirSync(ballastPath);
+    await watermark.start();
+    expect(changes.join()).to.match(/^creation of the ballast: EISDIR/);
+    expect(watermark.mode).to.equal("read_write");
   });
 
   it("starts read-only on a full volume", async () => {
@@ -179,5 +190,26 @@ describe("the default hint limit", () => {
   it("is derived from the size of the data volume, if that can be measured", async () => {
     expect(await measureVolume(tmpdir())).to.be.above(0);
     expect(await measureVolume("/no/such/directory")).to.equal(undefined);
+  });
+});
+
+describe("the size of a volume", () => {
+  afterEach(() => {
+    mock.restoreAll();
+    syncBuiltinESMExports();
+  });
+
+  async function measure(statistics: object): Promise<number | undefined> {
+    mock.method(fs, "statfs", () => Promise.resolve({ blocks: 1_000, bavail: 10, ...statistics }));
+    syncBuiltinESMExports();
+    return measureVolume(tmpdir());
+  }
+
+  it("is counted in fragments, which are smaller than blocks on Docker Desktop's bind mounts", async () => {
+    expect(await measure({ bsize: MEBIBYTE, frsize: 4_096 })).to.equal(4_096_000);
+  });
+
+  it("is counted in blocks if Node.js does not report the size of a fragment", async () => {
+    expect(await measure({ bsize: 4_096 })).to.equal(4_096_000);
   });
 });
