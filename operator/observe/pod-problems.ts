@@ -137,8 +137,9 @@ export function describeExit({
     const field = MEMORY_FIELDS[name] ?? "its memory limit";
     return { reason, message: `its container ${name} was OOM-killed${restarts}. Raise ${field}` };
   }
-  // The process had no chance to log a cause, so the end of its log is unrelated.
-  const cause = exitCode === 128 + 9 ? "it was killed with SIGKILL" : extractCause(message);
+  // A node kills itself after a failed sync. Otherwise it had no chance to log a cause, so its log is unrelated.
+  const failedSync = /"event":"sync_failed","message":"([^"]*)"/.exec(message)?.[1];
+  const cause = exitCode === 128 + 9 ? (failedSync ?? "it was killed with SIGKILL") : extractCause(message);
   return {
     reason: "Crashed",
     message: `its container ${name} exited with code ${exitCode}${restarts}${cause === "" ? "" : `: ${cause}`}`,

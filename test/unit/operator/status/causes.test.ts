@@ -80,6 +80,15 @@ describe("operator: the cause of a failing pod", () => {
       "code 137 (restarts: 4): it was killed",
     ],
     [
+      "a failed sync",
+      container({
+        state: {
+          terminated: { exitCode: 137, message: '{"event":"sync_failed","message":"a sync failed"}' },
+        },
+      }),
+      "code 137 (restarts: 4): a sync failed",
+    ],
+    [
       "an eviction",
       { phase: "Failed", reason: "Evicted", message: "low on resource: memory" },
       "Evicted: low on resource: memory",
