@@ -233,7 +233,8 @@ describe("tombstone GC", () => {
     for (const node of [owner, fallback]) node.pause(GRACE_MS / 4);
     await cluster.advance(1.5 * GRACE_MS - 2 * INTERVAL_MS);
     expect(countRows()).to.equal(ALL_ROWS);
-    await cluster.advance(3 * INTERVAL_MS);
+    // A member that was marked down counts from its last message, which an idle one sends every two seconds.
+    await cluster.advance(3 * INTERVAL_MS + 2 * 2_000);
     expect(countRows()).to.equal(0);
   });
 
