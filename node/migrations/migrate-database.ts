@@ -1,7 +1,12 @@
 import Sqlite from "better-sqlite3";
 import { md5Digester } from "../adapters/runtime.ts";
-import { statementFailure } from "../adapters/sqlite/failure.ts";
-import { connect, isMigrating, readPragma, SCHEMA_VERSION } from "../adapters/sqlite/schema.ts";
+import {
+  connect,
+  isMigrating,
+  readPragma,
+  SCHEMA_VERSION,
+  toDatabaseFailure,
+} from "../adapters/sqlite/schema.ts";
 import { isPosition, SqliteTree, toRow } from "../adapters/sqlite/tables.ts";
 import { DatabaseError, type DatabaseName, type StoredRow } from "../core/ports/database.ts";
 import { TreeWriter } from "../core/storage/merkle/tree.ts";
@@ -39,7 +44,7 @@ export function migrateDatabase(path: string, name: DatabaseName, onProgress: (s
     while (commit(() => rows.convertBatch())) onProgress(rows.share);
     commit(() => connection.exec("DROP TABLE migration"));
   } catch (error) {
-    const failure = statementFailure(error, path);
+    const failure = toDatabaseFailure(error, path);
     if (!(failure instanceof DatabaseError) || failure.code !== "disk_full") throw failure;
     throw new DatabaseError(
       "disk_full",
@@ -83,7 +88,7 @@ class RowConverter {
       .raw(true);
     this.#update = connection.prepare("UPDATE record SET digest = ?, record = ? WHERE id = ?");
     this.#saveProgress = connection.prepare("UPDATE migration SET last_id = ?");
-    const tree = new SqliteTree(connection, { path, fail: (error) => statementFailure(error, path) });
+    const tree = new SqliteTree(connection, { path, fail: (error) => toDatabaseFailure(error, path) });
     // The writer reads digests only to recompute a leaf, which is never asked of it here.
     this.#tree = name === "data" ? new TreeWriter({ tree, digests: () => [] }) : undefined;
   }

@@ -8,7 +8,8 @@ import type { StoreClient } from "../../core/storage/client.ts";
 import { decodeRecordKey } from "../../core/storage/rows.ts";
 import type { RawRow } from "../../core/storage/undecodable.ts";
 import { toClientName } from "../../core/version/item-name.ts";
-import { quarantineName, syncDirectory } from "./data-dir.ts";
+import { syncDirectory } from "../sync.ts";
+import { quarantineName } from "./data-dir.ts";
 
 /**
  * Moves the undecodable records that the store has found (core/storage/undecodable.ts) into the files of a new quarantine

@@ -1,6 +1,7 @@
 import { closeSync, existsSync, openSync, readSync } from "node:fs";
 import Sqlite from "better-sqlite3";
 import { DatabaseError, type DatabaseErrorCode } from "../../core/ports/database.ts";
+import { abortAfterFailedSync } from "../sync.ts";
 
 /**
  * The schema shared by data.db and hints.db, connection setup, and the translation of SQLite errors.
@@ -362,10 +363,12 @@ function isNew(connection: Sqlite.Database): boolean {
 
 /**
  * Translates a SQLite error into a DatabaseError whose message names the file and the remedy, except that
- * the node deals with corruption itself. Other errors are bugs and are returned unchanged.
+ * the node deals with corruption itself. Other errors are bugs and are returned unchanged. Ends the process if a sync has
+ * failed, which any statement that writes can report, because a full page cache spills into the WAL.
  */
 export function toDatabaseFailure(error: unknown, file: string): unknown {
   if (!(error instanceof Sqlite.SqliteError)) return error;
+  if (/^SQLITE_IOERR_(?:DIR_)?FSYNC$/.test(error.code)) abortAfterFailedSync(`${file} or its WAL`, error);
   const code = toFailureCode(error.code);
   const cause = `${error.message} (${error.code})`;
   if (code === "corrupt") return new DatabaseError(code, `${file} is corrupt: ${cause}`, file);

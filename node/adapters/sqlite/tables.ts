@@ -20,7 +20,6 @@ import {
 import type { RowDigest } from "../../core/ports/replica-store.ts";
 import { decodeIdentity, encodeIdentity } from "../../core/storage/identity-codec.ts";
 import { md5Digester } from "../runtime.ts";
-import { statementFailure } from "./failure.ts";
 import {
   corruptFileError,
   type Disposal,
@@ -28,6 +27,7 @@ import {
   RECOUNT_ROWS,
   recreateSideTable,
   type SideTableName,
+  toDatabaseFailure,
 } from "./schema.ts";
 
 /** Row conversion, and the SQLite implementations of the tables that accompany the records. */
@@ -565,7 +565,7 @@ export class SideTable {
         if (!this.#isWriter) return fallback;
         this.isCorrupt = true;
       }
-      throw statementFailure(error, this.#file);
+      throw toDatabaseFailure(error, this.#file);
     }
   }
 }
