@@ -11,8 +11,8 @@ describe("the probe port of a starting node", () => {
     await once(successor, "listening");
     const { port } = successor.address() as AddressInfo;
     successor.close();
-    let wait: string | undefined;
-    const release = await serveStartupProbes({ host: "127.0.0.1", port }, () => wait);
+    const waits: string[] = [];
+    const release = await serveStartupProbes({ host: "127.0.0.1", port }, () => waits[0]);
     for (let i = 0; i < adminHttpLimits.maxConnections; i++)
       await once(new RawConnection({ host: "127.0.0.1", port }).socket, "connect");
     expect((await fetch(`http://127.0.0.1:${port}/livez`)).status).to.equal(200);
@@ -21,8 +21,8 @@ describe("the probe port of a starting node", () => {
       503,
       { ready: false, reason: "the node is starting" },
     ]);
-    wait = "migrating data.db";
-    expect(await (await fetch(`http://127.0.0.1:${port}/readyz`)).json()).to.include({ reason: wait });
+    waits.push("migrating data.db");
+    expect(await (await fetch(`http://127.0.0.1:${port}/readyz`)).json()).to.include({ reason: waits[0] });
     release();
     await once(successor.listen(port, "127.0.0.1"), "listening");
     successor.close();
