@@ -20,14 +20,14 @@ import {
 } from "./layout.ts";
 import { withDirectoryLock } from "./lock.ts";
 import { isPortFree, portHolder } from "./ports.ts";
-import { clearStale, runningPid, startNode, stopNode } from "./process.ts";
+import { clearStale, isOutdated, runningPid, startNode, stopNode } from "./process.ts";
 import { awaitServing, BoundedWait, NotReadyError, localQuorum } from "./ring.ts";
 import { scaled } from "../timeout-scale.ts";
 
 /**
  * Runs a cluster on one machine, without Kubernetes. Every command is safe to repeat:
  *
- * - `up` starts only the nodes that are not running.
+ * - `up` starts only the nodes that are not running, or that run an earlier build.
  * - `down` stops only processes that are verified to be this cluster's nodes.
  * - `wipe` removes only files that this program created.
  *
@@ -67,6 +67,7 @@ async function start(options: LocalClusterOptions): Promise<readonly LocalNode[]
   const cluster = { ...stored, nodes: size, ids: resolveNodeIds(nodes, stored.ids) };
   const secretFile = localSecretFile(directory);
   await stopOrphanedNodes(nodes, { secretFile, progress });
+  await stopOutdatedNodes(nodes, progress);
   const dead = await clearStale(nodes);
   await assertPortsFree(dead);
   await ensureClusterSecret(secretFile);
@@ -112,6 +113,18 @@ async function stopOrphanedNodes(
         progress(`${node.name} was running without its files; restarting it`);
     }),
   );
+}
+
+/** Stops them all before any starts again, because not every two versions work together. Returns those that were running. */
+async function stopOutdatedNodes(
+  nodes: readonly LocalNode[],
+  progress: (line: string) => void,
+): Promise<LocalNode[]> {
+  const outdated = nodes.filter(isOutdated);
+  const results = await Promise.all(outdated.map((node) => stopNode(node)));
+  const stopped = outdated.filter((_, i) => results[i] !== "not_running");
+  for (const node of stopped) progress(`${node.name} was running an earlier build; restarting it`);
+  return stopped;
 }
 
 /** Stops and deletes nodes that have left the ring and handed off all their data. */
@@ -241,11 +254,10 @@ export function localStart(options: SingleNodeOptions): Promise<void> {
   const { directory, progress } = options;
   return withDirectoryLock(directory, progress, async () => {
     const { node, cluster } = findNode(options);
-    const [dead] = await clearStale([node]);
-    if (dead !== undefined) {
-      await assertPortsFree([node]);
-      startMember(directory, node, cluster);
-    }
+    const outdated = await stopOutdatedNodes(localNodes(directory, cluster), progress);
+    const dead = await clearStale([node, ...outdated.filter(({ name }) => name !== node.name)]);
+    await assertPortsFree(dead);
+    for (const each of dead) startMember(directory, each, cluster);
     const admin = new AdminClient({ endpoint: `http://${node.admin}`, timeoutMs: scaled(1_000) });
     try {
       await new BoundedWait([node], progress).until(`for ${node.name} to become ready`, async () => {
@@ -255,7 +267,7 @@ export function localStart(options: SingleNodeOptions): Promise<void> {
     } finally {
       admin.close();
     }
-    progress(dead === undefined ? `${node.name} is already running` : `${node.name} is ready`);
+    progress(dead.includes(node) ? `${node.name} is ready` : `${node.name} is already running`);
   });
 }
 

@@ -60,6 +60,12 @@ export function startNode(node: LocalNode, flags: readonly string[]): number {
   }
 }
 
+/** Whether the node was started before its program was last built or installed, as it is after a pull. */
+export function isOutdated(node: LocalNode): boolean {
+  const modifiedMs = (file: string): number | undefined => statSync(file, { throwIfNoEntry: false })?.mtimeMs;
+  return (modifiedMs(node.pidFile) ?? Infinity) < (modifiedMs(NODE_BUNDLE) ?? 0);
+}
+
 /** Returns the nodes that are not running, and removes their stale PID files. */
 export async function clearStale(nodes: readonly LocalNode[]): Promise<LocalNode[]> {
   const pids = await Promise.all(nodes.map(runningPid));
@@ -124,6 +130,7 @@ function signal(pid: number, name: "SIGTERM" | "SIGKILL"): void {
 }
 
 const NODE_MAIN = fileURLToPath(new URL("../../node/main.js", import.meta.url));
+const NODE_BUNDLE = fileURLToPath(new URL("../../node/bundle.js", import.meta.url));
 const MAX_LOG_BYTES = 16 * 1024 * 1024;
 const STOP_TIMEOUT_MS = 20_000;
 const KILL_TIMEOUT_MS = 5_000;

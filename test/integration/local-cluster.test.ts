@@ -1,4 +1,4 @@
-import { existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import type net from "node:net";
 import path from "node:path";
 import { expect } from "chai";
@@ -106,6 +106,13 @@ describe("local cluster of three nodes", () => {
     const again = expectCode(await harness.up(), 0);
     expect(again.err).to.match(/all 3 nodes are already running/);
     expect(nodes.map(pidOf)).to.deep.equal(before);
+  });
+
+  it("up restarts the nodes that run an earlier build", async () => {
+    const before = nodes.map(pidOf);
+    utimesSync(second.pidFile, 1, 1);
+    expect(expectCode(await harness.up(), 0).err).to.include("node-2 was running an earlier build");
+    expect(nodes.map((node, i) => pidOf(node) === before[i])).to.deep.equal([true, false, true]);
   });
 
   it("keeps serving while a node is stopped by name, and the node catches up after it starts", async () => {
