@@ -25,12 +25,15 @@ export interface Migration {
 export const MIGRATIONS: readonly Migration[] = [
   {
     from: 5,
-    sql: `
-      CREATE INDEX IF NOT EXISTS record_lost ON record (position) WHERE tombstone = 2;
-      CREATE TABLE IF NOT EXISTS identity_copy (id INTEGER PRIMARY KEY, identity BLOB NOT NULL) STRICT;`,
+    sql: "CREATE INDEX IF NOT EXISTS record_lost ON record (position) WHERE tombstone = 2",
     upgradeRecord: (bytes) => upgradeEarlyRecord(bytes, 5),
   },
-  { from: 6, sql: "", upgradeRecord: (bytes) => upgradeEarlyRecord(bytes, 6) },
+  {
+    from: 6,
+    // The first commits of schema 6 lack this table too.
+    sql: "CREATE TABLE IF NOT EXISTS identity_copy (id INTEGER PRIMARY KEY, identity BLOB NOT NULL) STRICT",
+    upgradeRecord: (bytes) => upgradeEarlyRecord(bytes, 6),
+  },
 ];
 
 /**

@@ -1,5 +1,5 @@
-import { rmSync } from "node:fs";
-import { extname } from "node:path";
+import { readdirSync, rmSync } from "node:fs";
+import { extname, join } from "node:path";
 import type { Log } from "../../common/log.ts";
 import { storageFiles, StorageLock } from "../adapters/sqlite/data-dir.ts";
 import { SCHEMA_VERSION } from "../adapters/sqlite/schema.ts";
@@ -30,6 +30,9 @@ export function startMigration(dataDir: string, name: DatabaseName, log: Log): R
       report();
       // A node with a full volume needs this space for the WAL. The ballast is recreated when there is room.
       rmSync(files.ballast, { force: true });
+      // An earlier version's unfinished salvage has no use any more. If the file is corrupt, this version salvages it anew.
+      for (const file of readdirSync(dataDir))
+        if (/^\w+\.db\.salvag(?:e-v|ing)/.test(file) && file.startsWith(name)) rmSync(join(dataDir, file));
       // The thread has closed the file by the time it is ready, so its later failure would not matter.
       const thread = await startThread({
         name: "migration",

@@ -13,7 +13,7 @@ import {
 } from "../../node/core/ring/ring.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../node/core/rpc/messages.ts";
 import { defaultSettings, type NodeSettings } from "../../node/core/settings.ts";
-import { isLossMarker, isPlaceholder } from "../../node/core/storage/rows.ts";
+import { isLossMarker, isOwnPlaceholder } from "../../node/core/storage/rows.ts";
 import type { VisibleSibling } from "../../node/core/version/kind.ts";
 import { type VectorClock, join } from "../../node/core/version/vector-clock.ts";
 import { abandonWrites, observeAdmission } from "./checkers/admission.ts";
@@ -529,7 +529,12 @@ export class Cluster {
           this.#undecodableRows.get(id)?.onChange(replaced, row);
           // A corrupt hint may be written back for its remaining owners.
           const record = decodeValidRecord(row);
-          if (record === undefined && row.hintFor.length === 0 && !isLossMarker(row) && !isPlaceholder(row))
+          if (
+            record === undefined &&
+            row.hintFor.length === 0 &&
+            !isLossMarker(row) &&
+            !isOwnPlaceholder(row)
+          )
             this.reportViolation(
               "invalid_record",
               `${id.slice(-2)} wrote a replica that cannot be read back`,

@@ -116,10 +116,14 @@ function* copyRows(
   pages: PageReader,
   tableRoot: number,
   salvage: Salvage,
-  schemaVersion: number,
+  headerVersion: number,
 ): Generator<string, { identity: StoreIdentity | undefined; isComplete: boolean }> {
   const schema = [...pages.walk(SCHEMA_ROOT)].flatMap(({ cells }) => cells.map(({ columns }) => columns));
-  const indexRoot = Number(schema.find(([, name]) => name === "record_position")?.[3] ?? 0);
+  const rootOf = (wanted: string): number => Number(schema.find(([, name]) => name === wanted)?.[3] ?? 0);
+  const indexRoot = rootOf("record_position");
+  // During a migration, the header already has the new version, and this table has that of the remaining rows.
+  const [migration] = [...pages.walk(rootOf("migration"))].flatMap(({ cells }) => cells);
+  const schemaVersion = Number(migration?.columns[0] ?? headerVersion);
   const [index, table] = [new Census(), new Census()];
   for (const page of pages.walk(indexRoot)) {
     index.add(page, positionInEntry);

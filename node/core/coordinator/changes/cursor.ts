@@ -57,6 +57,18 @@ export function decodeCursor(bytes: Uint8Array, bucket: Uint8Array, hash: Digest
   return isIntact ? tryDecode(() => decode(cursorCodec, body)) : undefined;
 }
 
+/** Whether this is a cursor of the bucket from before cursors named their cluster, when the checksum covered its ID. */
+export function isRetiredCursor(
+  bytes: Uint8Array,
+  clusterId: string,
+  bucket: Uint8Array,
+  hash: Digester,
+): boolean {
+  const body = bytes.subarray(0, -CHECKSUM_BYTES);
+  const checksum = hash.md5(new ByteWriter().text(clusterId).bytes(bucket).raw(body).finish());
+  return compareBytes(checksum.subarray(0, CHECKSUM_BYTES), bytes.subarray(body.length)) === 0;
+}
+
 /** Reads the first field, without verifying the cursor. */
 export function progressOf(cursor: Uint8Array): Cursor["progress"] | undefined {
   return tryDecode(() => decode(progressCodec, cursor.subarray(0, 1)));

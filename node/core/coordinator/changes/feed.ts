@@ -6,7 +6,7 @@ import { sleep, withTimeout } from "../../scheduling.ts";
 import { planRequest, remainingMs, requestError, type RequestPlan } from "../quorum/plan.ts";
 import type { PageDeps } from "../scan/page.ts";
 import type { ChangesRequest, ChangesResult, RequestError } from "../types.ts";
-import { decodeCursor, encodeCursor, progressOf, shortId } from "./cursor.ts";
+import { decodeCursor, isRetiredCursor, encodeCursor, progressOf, shortId } from "./cursor.ts";
 import { FeedMember, type FeedDeps } from "./member.ts";
 import { cursorExpired, type FeedPage, type FeedPageDeps, PageReader } from "./page.ts";
 
@@ -128,7 +128,10 @@ export class ChangeFeed {
     const { bucket, after } = request;
     const { ring, clusterId } = plan;
     const cursor = after && decodeCursor(after, bucket, this.#deps.hash);
-    if (after !== undefined && cursor === undefined) return invalidCursor;
+    if (after !== undefined && cursor === undefined)
+      return isRetiredCursor(after, clusterId, bucket, this.#deps.hash)
+        ? cursorExpired("an earlier version has issued it")
+        : invalidCursor;
     if (cursor !== undefined && cursor.cluster !== shortId(clusterId, this.#deps.hash))
       return cursorExpired("it belongs to another cluster, such as the one whose backup was restored here");
     const reader = new PageReader(request, plan, this.#deps);

@@ -1,4 +1,4 @@
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
@@ -86,8 +86,10 @@ describe("the migration of a data directory", () => {
       const hint = { ...earlyRow("hinted", Buffer.from("x")), hintFor: [nodeId(1)] };
       writeEarlyDatabase(file("data.db"), schema, ROWS);
       writeEarlyDatabase(file("hints.db"), schema, [hint]);
+      for (const name of ["data.db.salvage-v6", "data.db.salvaging"]) writeFileSync(file(name), "");
       await startAndStop();
       await startAndStop();
+      expect(readdirSync(dataDir).filter((name) => name.includes("salvag"))).to.deep.equal([]);
       expect(events.filter((event) => event !== "migration_progress")).to.deep.equal([
         "database_migrated",
         "database_migrated",

@@ -450,4 +450,11 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
         expect(await scan()).to.deep.equal({ keys: 1, unreadable: 0 });
       });
   });
+
+  it("is corrupt after all if it is empty, and is repaired", async () => {
+    await start();
+    await plant([client.owners[0]], () => NONE);
+    await cluster.advance(70_000);
+    expect(rowOf(client.owners[0])?.record).to.deep.equal(rowOf(client.owners[1])!.record);
+  });
 });
