@@ -1,4 +1,5 @@
 import { createHmac, createSecretKey, hash, type KeyObject, randomFillSync, randomInt } from "node:crypto";
+import { uptime } from "node:os";
 import { performance } from "node:perf_hooks";
 import { fromLatin1 } from "../core/codec/bytes.ts";
 import type { Clock, Digester, Hash, Random, Timers } from "../core/ports/runtime.ts";
@@ -101,8 +102,25 @@ export class ScopedTimers implements Timers {
 /** performance.now() is relative to the start of its thread. Adding this offset makes all threads agree. */
 const threadStartMs = Number(process.hrtime.bigint()) / 1e6 - performance.now();
 
+/** The system's uptime has whole seconds on some platforms. */
+const UPTIME_RESOLUTION_MS = 1_000;
+const uptimeAtStartMs = 1_000 * uptime() - performance.now();
+const suspensions = { totalMs: 0, wallAtStartMs: Date.now() - performance.now() };
+
+/** The uptime counts suspensions, and ignores a clock that is set. It is slow to read, so only a jump of the wall clock does. */
+function suspendedMs(): number {
+  const wallAtStartMs = Date.now() - performance.now();
+  if (Math.abs(wallAtStartMs - suspensions.wallAtStartMs) > UPTIME_RESOLUTION_MS) {
+    suspensions.wallAtStartMs = wallAtStartMs;
+    const totalMs = 1_000 * uptime() - performance.now() - uptimeAtStartMs;
+    if (totalMs > suspensions.totalMs + UPTIME_RESOLUTION_MS) suspensions.totalMs = totalMs;
+  }
+  return suspensions.totalMs;
+}
+
 /** The system clocks. Monotonic time is consistent across the main thread and the storage threads. */
 export const wallClock: Clock = {
   monotonicMs: () => threadStartMs + performance.now(),
   wallMs: () => Date.now(),
+  suspendedMs,
 };

@@ -324,10 +324,10 @@ export class Cluster {
   /** Suspends a machine. With `stopsWallClock`, that clock is behind afterwards, until the caller corrects it. */
   suspend(host: SimulatedHost, durationMs: number, { stopsWallClock }: { stopsWallClock: boolean }): void {
     this.recordDisruption("machine suspended", [host.id]);
-    this.clusterTime.onSuspend(host, durationMs);
+    if (stopsWallClock) this.clusterTime.onSuspend(host, durationMs);
     if (stopsWallClock) this.clusterTime.jump(host, -durationMs);
     else this.#failureDetection.onSuspend(host, durationMs);
-    host.suspend(durationMs);
+    host.suspend(durationMs, !stopsWallClock);
   }
 
   /**

@@ -52,7 +52,7 @@ export class ClusterClock {
 
   /** Records a sample of another node's current wall clock. */
   recordSample(node: NodeId, wallMs: number): void {
-    const receivedAtMs = this.#deps.clock.monotonicMs();
+    const receivedAtMs = this.#monotonicMs();
     const differenceMs = wallMs - receivedAtMs;
     this.#samples.set(node, { differenceMs, receivedAtMs });
     this.#measuredMs = Number.NEGATIVE_INFINITY;
@@ -81,13 +81,13 @@ export class ClusterClock {
   isMajorityBefore(timeMs: number): boolean {
     const { clock } = this.#deps;
     const others = this.#others();
-    const times = others.map((id) => clock.monotonicMs() + (this.#samples.get(id)?.differenceMs ?? Infinity));
+    const times = others.map((id) => this.#monotonicMs() + (this.#samples.get(id)?.differenceMs ?? Infinity));
     return 2 * [clock.wallMs(), ...times].filter((each) => each < timeMs).length > others.length + 1;
   }
 
   /** Integer milliseconds since the Unix epoch. */
   nowMs(): number {
-    const monotonicMs = this.#deps.clock.monotonicMs();
+    const monotonicMs = this.#monotonicMs();
     if (monotonicMs - this.#measuredMs >= MEASURE_INTERVAL_MS) this.#measure(monotonicMs);
     return Math.max(0, Math.floor(monotonicMs + this.#differenceMs));
   }
@@ -113,7 +113,7 @@ export class ClusterClock {
    * but cannot destroy data.
    */
   isReliable(): boolean {
-    const monotonicMs = this.#deps.clock.monotonicMs();
+    const monotonicMs = this.#monotonicMs();
     this.#measure(monotonicMs);
     const hasJumped = this.#history.some(
       ({ differenceMs }) => Math.abs(differenceMs - this.#differenceMs) > MAX_JUMP_MS,
@@ -159,6 +159,15 @@ export class ClusterClock {
     );
     const majority = Math.floor((others.length + 1) / 2) + 1;
     return reached.length >= Math.min(majority, MAX_REQUIRED_CLOCKS);
+  }
+
+  /**
+   * Counts suspensions too. Otherwise every sample would be behind by the length of one, and a value that is put before
+   * new samples arrive would expire that much too early.
+   */
+  #monotonicMs(): number {
+    const { clock } = this.#deps;
+    return clock.monotonicMs() + (clock.suspendedMs?.() ?? 0);
   }
 
   #others(): NodeId[] {

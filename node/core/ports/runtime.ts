@@ -15,6 +15,8 @@ export interface Clock {
    * (membership/cluster-clock.ts).
    */
   wallMs(): number;
+  /** For how long the machine is known to have been suspended so far, which the monotonic clock does not count. */
+  suspendedMs?(): number;
 }
 
 export interface Random {

@@ -44,7 +44,7 @@ export class ClusterTimeChecker {
     hardwareClock.wallOffsetMs += byMs;
   }
 
-  /** A sample advances with the monotonic clock, so one from before a suspension is behind by its length. */
+  /** Only for a suspension that stops all of the machine's clocks, so that its node cannot know how old a sample is. */
   onSuspend({ id }: SimulatedHost, durationMs: number): void {
     this.#suspensions.set(id, { endMs: this.#cluster.loop.nowMs + durationMs, durationMs });
   }

@@ -236,6 +236,14 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "cluster_time_stops_in_suspension",
+    breaks: "after a suspension, cluster time is behind until the peers have sent new samples",
+    needs: ["gc_races", "fallback_nodes"],
+    edits: [
+      { file: "node/core/membership/cluster-clock.ts", search: "(clock.suspendedMs?.() ?? 0)", replace: "0" },
+    ],
+  },
+  {
     name: "cluster_time_never_reliable",
     breaks: "a node never trusts cluster time, and so sweeps nothing",
     needs: ["registers", "expiry", "sweep"],

@@ -12,6 +12,8 @@ export class Incarnation implements EventOwner {
   readonly number: number;
   alive = true;
   pausedUntilMs = 0;
+  /** The part of the suspensions that the operating system knows of. That of a virtual machine is hidden from it. */
+  knownSuspendedMs = 0;
   #suspendedMs = 0;
   #suspendedUntilMs = 0;
 
@@ -21,7 +23,8 @@ export class Incarnation implements EventOwner {
   }
 
   /** Stops `awakeMs` for `durationMs` from the virtual time `nowMs`. Suspensions must not overlap. */
-  suspend(nowMs: number, durationMs: number): void {
+  suspend(nowMs: number, durationMs: number, isKnown: boolean): void {
+    if (isKnown) this.knownSuspendedMs += durationMs;
     this.#suspendedMs += durationMs;
     this.#suspendedUntilMs = nowMs + durationMs;
   }

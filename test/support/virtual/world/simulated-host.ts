@@ -201,9 +201,9 @@ export class SimulatedHost {
   }
 
   /** A pause during which the monotonic clock and the timers stop too, as on a laptop whose lid is closed. */
-  suspend(durationMs: number): void {
+  suspend(durationMs: number, isKnown = true): void {
     this.pause(durationMs);
-    this.#incarnation?.suspend(this.#deps.loop.nowMs, durationMs);
+    this.#incarnation?.suspend(this.#deps.loop.nowMs, durationMs, isKnown);
   }
 
   /** The number of pauses so far. */

@@ -35,6 +35,10 @@ export class SkewedClock implements Clock {
     return uptimeMs + (this.#owner.awakeMs(this.#loop.nowMs) - this.#originMs) * rate;
   }
 
+  suspendedMs(): number {
+    return this.#owner.knownSuspendedMs * this.#hardwareClock.rate;
+  }
+
   wallMs(): number {
     return Math.max(0, Math.floor(WALL_ORIGIN_MS + this.#loop.nowMs + this.#hardwareClock.wallOffsetMs));
   }

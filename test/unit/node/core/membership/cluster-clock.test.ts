@@ -11,13 +11,17 @@ const START_MS = Date.UTC(2026, 0, 1);
 /** Creates the cluster clock of node 1 in a ring of `count` members. Time moves only through `advance`. */
 function createClock(count: number, timeoutScale = 1) {
   const events: CoreEvent[] = [];
-  const local = { monotonicMs: 1_000, wallMs: START_MS };
+  const local = { monotonicMs: 1_000, wallMs: START_MS, suspendedMs: 0 };
   const members = Array.from({ length: count }, (_, i) => ({ id: nodeId(i + 1) }));
   const clock = new ClusterClock({
     ...idleRuntime,
     timeoutScale,
     self: nodeId(1),
-    clock: { monotonicMs: () => local.monotonicMs, wallMs: () => local.wallMs },
+    clock: {
+      monotonicMs: () => local.monotonicMs,
+      wallMs: () => local.wallMs,
+      suspendedMs: () => local.suspendedMs,
+    },
     observer: { event: (event) => void events.push(event) },
     ring: { current: () => ({ members }) as unknown as Ring },
     onMeasured: () => undefined,
@@ -44,6 +48,14 @@ describe("cluster clock", () => {
     advance(5_000);
     expect(clock.nowMs()).to.equal(START_MS + 5_070);
     expect(clock.offsetMs()).to.equal(400 * DAY_MS - 70);
+  });
+
+  it("is right after a suspension, before any new sample arrives", () => {
+    const { clock, local, sample } = createClock(3);
+    for (const n of [2, 3]) sample(n);
+    local.wallMs += DAY_MS;
+    local.suspendedMs += DAY_MS;
+    expect(clock.nowMs()).to.equal(START_MS + DAY_MS);
   });
 
   it("uses the earlier of two clocks that disagree, so that values expire late rather than early", () => {
