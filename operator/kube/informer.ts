@@ -48,8 +48,8 @@ const WATCH_SECONDS = 290;
 const WATCH_IDLE_TIMEOUT_MS = (WATCH_SECONDS + 30) * 1_000;
 const MIN_BACKOFF_MS = 500;
 const MAX_BACKOFF_MS = 30_000;
-/** A watch that lasts this long resets the backoff. */
-const LASTING_WATCH_MS = 60_000;
+/** A watch that lasts this long resets the backoff. A proxy may well end each one after some tens of seconds. */
+const LASTING_WATCH_MS = 5_000;
 
 interface WatchEvent {
   readonly type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK" | "ERROR";

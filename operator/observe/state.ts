@@ -264,7 +264,7 @@ function findNodeProblem(
     problem.message.includes("topology spread") &&
     pod.metadata?.annotations?.[SPREAD_REQUIRED] !== undefined
   ) {
-    const hint = "Make room on the hosts that have the fewest pods, or set pod.topologySpreadConstraints: []";
+    const hint = "Unless the hosts with the fewest pods get room, it may share a host after three minutes";
     return { ...problem, message: `${problem.message.replace(/\.$/, "")}. ${hint}` };
   }
   if (!problem.message.includes("PersistentVolumeClaim"))

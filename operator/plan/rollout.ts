@@ -15,7 +15,7 @@ import {
   unreadySince,
   describeUnhealthy,
 } from "../observe/state.ts";
-import { isSpreadRequired } from "../resources/spread.ts";
+import { isBlockedBySpread, isSpreadRequired } from "../resources/spread.ts";
 import { findTemplateBlocker, findTrial, hasProvenTemplate } from "./canary.ts";
 import { hasSingleReplica, isKnownEmpty, explainReplicationRisk } from "./data-safety.ts";
 import { isOutdated, outdatedNodes } from "./pods.ts";
@@ -165,7 +165,7 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
 }
 
 /**
- * Recreates a pod that has a volume and cannot be scheduled, if it was created while its StatefulSet required the pods
+ * Recreates a pod that cannot be scheduled, and has a volume or has waited too long, if it was created while its StatefulSet required the pods
  * to spread (operator/resources/spread.ts).
  */
 export function dropSpreadStep(
@@ -175,12 +175,13 @@ export function dropSpreadStep(
   const stuck = nodes.find((node) => {
     const { object, claim, problem } = node;
     if (problem?.reason !== "Unschedulable" || !isSpreadRequired(object)) return false;
-    if (claim === undefined || isUnbound(claim) || isVolumeTerminating(node)) return false;
+    const hasVolume = claim !== undefined && !isUnbound(claim);
+    if (isVolumeTerminating(node) || !(hasVolume || isBlockedBySpread(object!, now))) return false;
     const set = statefulSets.find(({ metadata }) => metadata?.name === statefulSetOf(object!));
     return !isSpreadRequired(set?.spec?.template) && isPastSettling(object!.metadata?.creationTimestamp, now);
   });
   if (stuck === undefined) return undefined;
-  const message = `recreating ${stuck.pod} so that it may share a host, because it must run where its volume is`;
+  const message = `recreating ${stuck.pod} so that it may share a host, because no other host can take it`;
   return { ...restartStep([stuck], "delete", [stuck]), message };
 }
 

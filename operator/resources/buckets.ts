@@ -1,5 +1,5 @@
 import type { BucketSettings } from "../../common/api/admin.ts";
-import { MAX_BUCKETS } from "../../node/core/ring/ring.ts";
+import { isRedisBucket, MAX_BUCKETS } from "../../node/core/ring/ring.ts";
 import { formatQuantity, parseQuantity } from "../api/quantity.ts";
 import { MAX_QUOTA } from "../api/v1beta1/bucket-settings.ts";
 import type { DynamoBucket } from "../api/v1beta1/bucket.ts";
@@ -54,7 +54,11 @@ export function planBuckets(
   const granted = byAge.filter((bucket) => quotas.has(bucket));
   const settingsOf = (bucket: DynamoBucket): BucketSettings => {
     const { cluster: _cluster, quota: _quota, ...settings } = bucket.spec;
-    return { ...settings, quotaBytes: quotas.get(bucket) ?? NO_QUOTA };
+    const { maxAgeSeconds: _maxAge, ...withoutMaxAge } = settings;
+    return {
+      ...(hasRefusedMaxAge(bucket, applied) ? withoutMaxAge : settings),
+      quotaBytes: quotas.get(bucket) ?? NO_QUOTA,
+    };
   };
   // A resource with a rejected quota may keep its settings, but must not replace those of another declaration.
   const isSettled = (bucket: DynamoBucket): boolean => {
@@ -91,6 +95,11 @@ export function planBuckets(
     } else {
       const quota = quotas.get(bucket);
       accepted.set(bucket, settingsOf(bucket));
+      if (hasRefusedMaxAge(bucket, applied))
+        rejected.set(bucket, {
+          reason: "Failed",
+          message: "a Redis database cannot have maxAgeSeconds. Remove it",
+        });
       winners.set(spec.name, `DynamoBucket ${metadata.namespace}/${metadata.name}`);
       if (quota !== undefined && isEnforced(spec.name, quota)) withQuota.add(spec.name);
       free -= 1;
@@ -105,6 +114,14 @@ export function planBuckets(
     quotas.get(bucket) !== undefined && appliedQuotas.get(bucket.spec.name) === NO_QUOTA;
   const undecided = applied === undefined ? [...rejected.keys()] : [...accepted.keys()].filter(awaitsQuota);
   return { accepted, rejected, declared, undecided };
+}
+
+/** The nodes refuse a new maximum age for a Redis database, and with it the settings of every other team's buckets. */
+function hasRefusedMaxAge({ spec }: DynamoBucket, applied: readonly BucketSettings[] | undefined): boolean {
+  if (spec.maxAgeSeconds === undefined || applied === undefined || !isRedisBucket(spec.name)) return false;
+  return !applied.some(
+    ({ name, maxAgeSeconds }) => name === spec.name && maxAgeSeconds === spec.maxAgeSeconds,
+  );
 }
 
 /**

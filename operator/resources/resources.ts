@@ -30,6 +30,7 @@ import {
 } from "./metadata.ts";
 import { clientService, networkPolicy, nodesService } from "./network.ts";
 import { saveTemplates, statefulSet } from "./statefulset.ts";
+import { isBlockedBySpread } from "./spread.ts";
 
 /**
  * Builds the desired objects of a cluster. Secrets are reconciled separately, in
@@ -77,6 +78,7 @@ export function desiredObjects(
     | "areClientsBlocked"
     | "isRestoring"
     | "backupBlocker"
+    | "now"
   >,
   operator: OperatorInfo,
   trial?: TrialState,
@@ -128,9 +130,11 @@ function shouldRequireSpread(
     pods,
     claims,
     lostClaims = [],
-  }: Pick<ObservedState, "cluster" | "pods" | "claims" | "lostClaims">,
+    now,
+  }: Pick<ObservedState, "cluster" | "pods" | "claims" | "lostClaims" | "now">,
 ): boolean {
   if (cluster.spec.pod.topologySpreadConstraints !== undefined) return false;
+  if (pods.some((pod) => isBlockedBySpread(pod, now))) return false;
   const withVolume = claims
     .filter((claim) => !isUnbound(claim) && claim.metadata!.deletionTimestamp === undefined)
     .filter(

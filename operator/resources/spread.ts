@@ -1,4 +1,4 @@
-import type { V1PodTemplateSpec } from "@kubernetes/client-node";
+import type { V1Pod, V1PodTemplateSpec } from "@kubernetes/client-node";
 import { HOST_NAME_LABEL, SPREAD_REQUIRED } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { selectorLabels } from "./metadata.ts";
@@ -42,6 +42,23 @@ export function withoutRequiredSpread(template: V1PodTemplateSpec): V1PodTemplat
     ({ whenUnsatisfiable }) => whenUnsatisfiable !== "DoNotSchedule",
   );
   return { metadata: { ...metadata, annotations }, spec: { ...spec!, topologySpreadConstraints } };
+}
+
+/** Long enough for an autoscaler to add a host. */
+const MAX_SPREAD_WAIT_MS = 180_000;
+
+/**
+ * Whether the requirement has kept the pod from every host for too long, as it does if the host with the fewest pods is
+ * full. The pod then gets only the preference, and the status reports a shared host. `now` is RFC 3339.
+ */
+export function isBlockedBySpread(pod: V1Pod, now: string): boolean {
+  const scheduling = pod.status?.conditions?.find(({ type }) => type === "PodScheduled");
+  const ageMs = Date.parse(now) - Date.parse(String(pod.metadata?.creationTimestamp));
+  return (
+    isSpreadRequired(pod) &&
+    scheduling?.message?.includes("topology spread") === true &&
+    ageMs >= MAX_SPREAD_WAIT_MS
+  );
 }
 
 /** Also accepts a pod. */

@@ -39,6 +39,16 @@ function reasons(cluster: DynamoCluster, buckets: DynamoBucket[], applied: objec
   return buckets.map((each) => rejected.get(each)?.reason ?? "Applied");
 }
 
+describe("operator: a DynamoBucket of a Redis database", () => {
+  it("loses a new maximum age, which would make the nodes refuse all settings, and keeps one that they have", () => {
+    const settings = { name: "redis.0", ttlSeconds: 2, maxAgeSeconds: 3 };
+    const [cluster, database] = [clusterWith([]), resource<DynamoBucket>("shop", settings)];
+    expect(reasons(cluster, [database])).to.deep.equal(["Failed"]);
+    expect(planBuckets(cluster, [database], []).accepted.get(database)).to.not.have.property("maxAgeSeconds");
+    expect(reasons(cluster, [database], [settings])).to.deep.equal(["Applied"]);
+  });
+});
+
 describe("operator: a grant", () => {
   it("contains a pattern only if the nodes allow nothing through it that the grant does not", () => {
     const name = fc.string({ unit: fc.constantFrom("a", ".", ".doc", ".lww", ".d"), maxLength: 3 });

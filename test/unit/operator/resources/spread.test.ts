@@ -69,6 +69,22 @@ describe("operator: spreading pods over the hosts", () => {
     expect(proven?.template).to.deep.equal(healthy.templates.get("demo")!.template);
   });
 
+  it("is dropped for a new pod that it has kept from every host for minutes", () => {
+    const observed = { ...makeObservedState(makeCluster(), [UNRESPONSIVE]), claims: healthy.claims.slice(1) };
+    const { annotations } = desiredSet(fresh).spec!.template.metadata!;
+    const waitingFor = (ageMs: number): ObservedState => {
+      const creationTimestamp = new Date(Date.parse(observed.now) - ageMs).toISOString() as unknown as Date;
+      const message = "1 Insufficient cpu, 3 node(s) didn't match pod topology spread constraints";
+      const stuck = {
+        metadata: { ...pods[0]!.metadata, annotations: annotations!, creationTimestamp },
+        status: { conditions: [{ type: "PodScheduled", status: "False", message }] },
+      };
+      return { ...observed, pods: [stuck, ...pods.slice(1)] };
+    };
+    expect([60_000, 240_000].map((ageMs) => isRequired(waitingFor(ageMs)))).to.deep.equal([true, false]);
+    expect(nextStep(waitingFor(240_000))).to.include({ kind: "restart_pod", pod: "demo-0" });
+  });
+
   it("recreates a pod that got the requirement although it has a volume, once the StatefulSet has lost it", () => {
     const observed = makeObservedState(makeCluster(), [UNRESPONSIVE]);
     const set = desiredSet(fresh);
