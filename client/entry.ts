@@ -218,7 +218,7 @@ export class Sibling<T = Untyped> {
    * would round.
    */
   json(): unknown {
-    const text = this.text();
+    const text = this.text().replace(/^\uFEFF/, "");
     let value: unknown;
     try {
       value = JSON.parse(text);

@@ -55,7 +55,7 @@ export function addPutCommand(program: Command, io: CliIo, exit: (code: ExitCode
       `
 Clients read valid JSON, such as [1], 41 or true, as JSON, other text as a string, and anything else as bytes. An ID
 that would not survive as a number stays text. To store 41 as a string, pass --content-type text/plain.
-A file named *.json must be JSON. JSON and text must be UTF-8, and are stored without a byte order mark. Values of
+A file named *.json must be JSON. JSON and text must be UTF-8. JSON and untyped text lose a byte order mark. Values of
 other types keep every byte.
 
 A put overwrites the key's value, with its expiry, maximum age and content type. With --context, it replaces only what
@@ -138,7 +138,7 @@ export function formatWriteResult(
 }
 
 /**
- * Infers the content type unless it is `given`, and drops the byte order mark of what clients will read as JSON or
+ * Infers the content type unless it is `given`, and drops the byte order mark of JSON and of inferred
  * text. Throws UsageError if they could not read the value as the given type.
  */
 function interpret(
@@ -157,6 +157,8 @@ function interpret(
       `clients could not read the value as ${given}, because ${reason}${isDocument ? "" : ", or pass another --content-type"}`,
     );
   if (!isUtf8(bytes)) throw refusal("it is not UTF-8; convert it with iconv");
+  // A spreadsheet needs the mark of a CSV file.
+  if (given !== undefined && !isJsonType(given)) return { content: bytes, contentType: given };
   const text = new TextDecoder().decode(bytes);
   // The node checks the JSON of a document.
   const problem = !isDocument && given !== undefined && isJsonType(given) ? findJsonProblem(text) : undefined;

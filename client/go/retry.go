@@ -52,12 +52,12 @@ type call struct {
 	onError   func(error)
 }
 
-// writes is false for a renewal, which can be repeated without harm.
 // isStamped includes a renewal, whose attempts are all first ones, because no key remembers it (rule 3).
 func (c *call) isStamped() bool {
 	return c.writes() || c.method == http.MethodPatch
 }
 
+// writes is false for a renewal, which can be repeated without harm.
 func (c *call) writes() bool {
 	return c.method == http.MethodPut || c.method == http.MethodPost || c.method == http.MethodDelete
 }

@@ -61,7 +61,7 @@ func (e Entry) Decode(v any) error {
 	if err != nil {
 		return err
 	}
-	return unreadable(json.Unmarshal(value, v))
+	return unreadable(json.Unmarshal(bytes.TrimPrefix(value, []byte("\uFEFF")), v))
 }
 
 func unreadable(err error) error {

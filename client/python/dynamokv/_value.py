@@ -81,7 +81,8 @@ def decode_text(value: bytes) -> str:
 def decode_json(value: bytes) -> Any:
     """Raises `unreadable_value` if the bytes are not JSON, or contain a number that a float would round."""
     try:
-        return json.loads(decode_text(value), parse_float=_parse_float, parse_constant=_reject_constant)
+        text = decode_text(value).removeprefix("\ufeff")
+        return json.loads(text, parse_float=_parse_float, parse_constant=_reject_constant)
     except ValueError as error:
         raise DynamoError(f"the value is not JSON ({error}); use text() or its bytes", "unreadable_value") from error
 

@@ -208,6 +208,11 @@ describe("DynamoClient", () => {
         expect((await expectError(client.put("b", "k", slip))).message).to.include("Use its value");
     });
 
+    it("reads JSON that begins with a byte order mark", async () => {
+      const client = connect({}, await serve(() => oneValue("\uFEFF[1]")));
+      expect((await client.get("carts", "alice")).json()).to.deep.equal([1]);
+    });
+
     it("suggests text() if a value is not JSON", async () => {
       const client = connect({}, await serve(() => oneValue("two apples")));
       const entry = await client.get("carts", "alice");

@@ -47,6 +47,7 @@ describe("dynamokv put", () => {
       ["b.doc", '{"a":1}', [], "application/vnd.dynamokv.document+json", '{"a":1}'],
       ["b", "é\r\n", [], "text/plain; charset=utf-8", "é\r\n"],
       ["b", "\u0001", [], "application/octet-stream", "\uFEFF\u0001"],
+      ["b", "a,b", ["--content-type", "text/csv"], "text/csv", "\uFEFFa,b"],
       ["b", "[1]", ["--content-type", "application/x-mine"], "application/x-mine", "\uFEFF[1]"],
     ] as const) {
       writeFileSync(file, `\uFEFF${text}`);
