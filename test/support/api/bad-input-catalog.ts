@@ -213,6 +213,7 @@ function describeTargets(send: Send, expectRejected: ExpectRejected): void {
       await expectRejected(request("PUT", `${KEY_PREFIX}k?${query}`, [], "v"), 400, "invalid_ttl");
     for (const query of [
       "expires_ms=0",
+      "expires_ms=1000000000000",
       "expires_ms=999999999999999",
       "expires_ms=5&ttl_s=5",
       "expires_ms=5&max_age_s=0",

@@ -16,12 +16,8 @@ describe("dynamokv bucket stats and clear", () => {
     const { client, run } = await stores.start();
     const text = "x".repeat(10_240);
     for (const key of ["live", "expired"]) await client.put("s.doc", key, { text }, { ttlSeconds: 600 });
-    await client.put(
-      "s.doc",
-      "expired",
-      { text },
-      { expires: new Date((await client.time()).getTime() - 1_000) },
-    );
+    const expires = new Date((await client.time()).getTime() - 1_000);
+    await client.put("s.doc", "expired", { text }, { expires, renewableUntil: expires });
     expect((await run("bucket", "stats", "s.doc")).out).to.match(
       /^Expired documents still take about 10(\.\d)? KiB/m,
     );
