@@ -1,6 +1,6 @@
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { RingView } from "../../../node/core/ring/preference-list.ts";
-import { type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
+import { isForgotten, type RingMember, votersOf } from "../../../node/core/ring/ring.ts";
 import type { Cluster } from "../cluster.ts";
 import type { Mark } from "../coverage-marks.ts";
 import { DESTRUCTIVE_FAULTS } from "../scenario.ts";
@@ -387,7 +387,7 @@ const MARKS: Partial<Record<FaultAction["kind"], Mark>> = {
 
 /**
  * I13: if data.db records that the node is recovering, a restart must not end the recovery, unless the node
- * has no peer replicas to recover from.
+ * has no peer replicas to recover from. A forgotten node is none.
  */
 function checkRestarted(cluster: Cluster, { id, disk, node }: SimulatedHost): void {
   if (node === undefined || treeOnDisk(disk.data).identity()?.recovering !== true) return;
@@ -397,9 +397,12 @@ function checkRestarted(cluster: Cluster, { id, disk, node }: SimulatedHost): vo
 }
 
 function hasPeerReplicas(id: NodeId, ring: RingView): boolean {
-  const partitions = ring.current()?.parameters.partitions ?? 0;
-  return Array.from({ length: partitions }, (_, i) => ring.preferenceList(i).owners).some(
-    (owners) => owners.length > 1 && owners.includes(id),
+  const current = ring.current();
+  return Array.from(
+    { length: current?.parameters.partitions ?? 0 },
+    (_, i) => ring.preferenceList(i).owners,
+  ).some(
+    (owners) => owners.includes(id) && owners.some((owner) => owner !== id && !isForgotten(current!, owner)),
   );
 }
 
