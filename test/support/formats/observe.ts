@@ -103,11 +103,13 @@ export async function findFailedSequels(api: Api, sequels: readonly Sequel[]): P
 }
 
 /** See "Retries" in docs/reference/http-api.md. */
-const MAX_STAMP_AGE_MS = 50_000;
+const [MAX_FIRST_ATTEMPT_AGE_MS, MAX_RETRY_AGE_MS] = [3_000, 50_000];
 
 function isExpected({ request, status, tokenAbove }: SequelWrite, reply: Reply): boolean {
-  const firstSentMs = Number("path" in request ? request.headers?.["x-dynamo-first-sent-ms"] : undefined);
-  const isTooLate = Number(reply.headers["x-dynamo-time-ms"]) - firstSentMs > MAX_STAMP_AGE_MS;
+  const headers = "path" in request ? request.headers : undefined;
+  const ageMs = Number(reply.headers["x-dynamo-time-ms"]) - Number(headers?.["x-dynamo-first-sent-ms"]);
+  const isTooLate =
+    ageMs > (Number(headers?.["x-dynamo-attempt"]) > 1 ? MAX_RETRY_AGE_MS : MAX_FIRST_ATTEMPT_AGE_MS);
   if (isTooLate && ["stamp_refused", "outcome_unknown"].includes(reply.body.error?.code ?? "")) return true;
   if (status === undefined ? reply.status >= 300 : reply.status !== status) return false;
   return (
