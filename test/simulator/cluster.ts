@@ -325,7 +325,6 @@ export class Cluster {
   suspend(host: SimulatedHost, durationMs: number, { stopsWallClock }: { stopsWallClock: boolean }): void {
     this.recordDisruption("machine suspended", [host.id]);
     if (stopsWallClock) this.clusterTime.onSuspend(host, durationMs);
-    else this.clusterTime.onSleep(host, durationMs);
     if (stopsWallClock) this.clusterTime.jump(host, -durationMs);
     else this.#failureDetection.onSuspend(host, durationMs);
     host.suspend(durationMs, !stopsWallClock);

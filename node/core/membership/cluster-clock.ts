@@ -39,6 +39,8 @@ const HOUR_MS = 3_600_000;
 export class ClusterClock {
   readonly #deps: ClusterClockDeps;
   readonly #samples = new Map<NodeId, ClockSample>();
+  /** By member, its wall clock minus its monotonic clock in the latest message that has arrived promptly. */
+  readonly #clockGapsMs = new Map<NodeId, number>();
   #differenceMs = 0;
   #measuredMs = Number.NEGATIVE_INFINITY;
   /** One measurement per minute of the last hour, taken only while enough clocks had recent samples. */
@@ -48,6 +50,21 @@ export class ClusterClock {
 
   constructor(deps: ClusterClockDeps) {
     this.#deps = deps;
+  }
+
+  /**
+   * How long a member's message was really in transit, if its monotonic clock suggests `ageMs`. That clock stops during a
+   * suspension, which makes the next messages seem older by as much as the wall clock has gained on it.
+   */
+  transitMs(
+    node: NodeId,
+    sent: { readonly monotonicMs: number; readonly wallMs: number },
+    ageMs: number,
+  ): number {
+    const gapMs = sent.wallMs - sent.monotonicMs;
+    if (ageMs < MAX_SKEW_MS) this.#clockGapsMs.set(node, gapMs);
+    const suspendedMs = gapMs - (this.#clockGapsMs.get(node) ?? gapMs);
+    return suspendedMs > MAX_SKEW_MS / 2 ? Math.max(0, ageMs - suspendedMs) : ageMs;
   }
 
   /** Records a sample of another node's current wall clock. */

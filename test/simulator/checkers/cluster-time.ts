@@ -30,9 +30,6 @@ export class ClusterTimeChecker {
   /** By node, its latest suspension. `endMs` is virtual time. */
   readonly #suspensions = new Map<NodeId, { readonly endMs: number; readonly durationMs: number }>();
 
-  /** By node, its latest suspension during which its wall clock kept running. */
-  readonly #sleepsMs = new Map<NodeId, number>();
-
   constructor(cluster: ClusterTimeDeps) {
     this.#cluster = cluster;
   }
@@ -50,14 +47,6 @@ export class ClusterTimeChecker {
   /** Only for a suspension that stops all of the machine's clocks, so that its node cannot know how old a sample is. */
   onSuspend({ id }: SimulatedHost, durationMs: number): void {
     this.#suspensions.set(id, { endMs: this.#cluster.loop.nowMs + durationMs, durationMs });
-  }
-
-  /**
-   * For the other kind of suspension. The node's messages look that much older afterwards, so a peer whose connection has
-   * survived takes its clock for one that is ahead. The median must still outvote it.
-   */
-  onSleep({ id }: SimulatedHost, durationMs: number): void {
-    this.#sleepsMs.set(id, durationMs);
   }
 
   /** Must be called for each new process. Returns the check of a reading, and of the margin that it adds to a TTL. */
@@ -90,8 +79,7 @@ export class ClusterTimeChecker {
         const { endMs = -Infinity, durationMs = 0 } = this.#suspensions.get(self) ?? {};
         const sampledMs = id === self ? nowMs - MEASURE_INTERVAL_MS : heardMs.get(id)!;
         const lagMs = driftMs + (sampledMs < endMs ? durationMs : 0);
-        const leadMs = driftMs + (id === self ? 0 : (this.#sleepsMs.get(id) ?? 0));
-        return { minMs: Math.min(...offsetsMs) - lagMs, maxMs: Math.max(...offsetsMs) + leadMs };
+        return { minMs: Math.min(...offsetsMs) - lagMs, maxMs: Math.max(...offsetsMs) + driftMs };
       });
       // Of an even number of clocks the earlier median counts, and a margin reaches the later one.
       const middle = (clocks.length - (marginMs > 0 ? 0 : 1)) >> 1;

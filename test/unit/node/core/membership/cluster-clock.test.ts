@@ -58,6 +58,13 @@ describe("cluster clock", () => {
     expect(clock.nowMs()).to.equal(START_MS + DAY_MS);
   });
 
+  it("does not take a peer's suspension for time in transit", () => {
+    const { clock } = createClock(3);
+    expect(clock.transitMs(nodeId(2), { monotonicMs: 0, wallMs: START_MS }, 3)).to.equal(3);
+    expect(clock.transitMs(nodeId(2), { monotonicMs: 10, wallMs: START_MS + 10 }, 4_000)).to.equal(4_000);
+    expect(clock.transitMs(nodeId(2), { monotonicMs: 20, wallMs: START_MS + 4_020 }, 4_005)).to.equal(5);
+  });
+
   it("uses the earlier of two clocks that disagree, so that values expire late rather than early", () => {
     const { clock, sample } = createClock(2);
     sample(2, DAY_MS);
