@@ -238,7 +238,7 @@ export const EXPIRY_MUTANTS: readonly Mutant[] = [
   {
     name: "cluster_time_stops_in_suspension",
     breaks: "after a suspension, cluster time is behind until the peers have sent new samples",
-    needs: ["gc_races", "fallback_nodes"],
+    script: "test/unit/node/core/membership/cluster-clock.test.ts",
     edits: [
       { file: "node/core/membership/cluster-clock.ts", search: "(clock.suspendedMs?.() ?? 0)", replace: "0" },
     ],
