@@ -63,12 +63,12 @@ import {
   type WatchRangeOptions,
   withDefaults,
 } from "./options.ts";
+import { CallQueue } from "./queue.ts";
 import { Ranges, type SendRange, type WatchedRange, type WatchRange } from "./ranges.ts";
 import { parseReadResponse, Scanner } from "./responses.ts";
 import {
   backoffMs,
   type Call,
-  CallQueue,
   type CallResult,
   defaultRetryLimits,
   MIN_ATTEMPT_MS,
@@ -153,7 +153,10 @@ export interface DynamoClientOptions {
   readonly timeoutMs?: number;
   /** Maximum number of attempts after the first. Default: 4. */
   readonly retries?: number;
-  /** Maximum number of requests in flight; the rest are queued in order. Default: 64. */
+  /**
+   * Maximum number of requests in flight; the rest are queued. Under overload, newer ones overtake older ones, unless
+   * this is 1. Default: 64.
+   */
   readonly maxConcurrency?: number;
   /** How long a request may stay queued before it fails with client_busy. Default: 30,000. */
   readonly queueTimeoutMs?: number;

@@ -105,7 +105,7 @@ func New(config Config) (*Client, error) {
 		}
 		e := &endpoint{url: url}
 		for kind, lane := range c.lanes {
-			e.transports[kind] = newTransport(config.CAFile, cap(lane.slots))
+			e.transports[kind] = newTransport(config.CAFile, lane.limit)
 		}
 		c.pool.endpoints = append(c.pool.endpoints, e)
 	}

@@ -2,20 +2,15 @@ package dynamokv
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
-	"os"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -28,7 +23,6 @@ const (
 	requestIDHeader = "X-Dynamo-Request-Id"
 	// Fits the largest siblings, both in base64 and as text.
 	maxResponseBytes = 64 << 20
-	connectTimeout   = 3 * time.Second
 )
 
 // Do sends any request of the HTTP API with the client's endpoints, credentials and retries. It ignores the scheme and
@@ -84,10 +78,12 @@ func (c *Client) exchange(ctx context.Context, call *call, e *endpoint, timeout 
 	defer cancel()
 	// net/http asks for a second connection only for a read, or if it has written nothing to the first.
 	var isSent atomic.Bool
-	traced := httptrace.WithClientTrace(limited, &httptrace.ClientTrace{
+	need := &connectionNeed{isSent: &isSent, ended: limited.Done()}
+	traced := httptrace.WithClientTrace(context.WithValue(limited, connectionNeedKey{}, need), &httptrace.ClientTrace{
 		GetConn: func(string) { isSent.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { isSent.Store(true) },
 	})
+	responses := e.responses.Load()
 	for isRotated := false; ; isRotated = true {
 		request, err := http.NewRequestWithContext(traced, call.method, e.url+call.path+"?"+query.Encode(), bytes.NewReader(call.body))
 		if err != nil {
@@ -99,12 +95,13 @@ func (c *Client) exchange(ctx context.Context, call *call, e *endpoint, timeout 
 		if err != nil {
 			failed := transportError(limited, e, err, isSent.Load())
 			failed.MaybeApplied = call.writes() && isSent.Load()
-			if failed.Code == "timeout" && ctx.Err() == nil {
-				// The idle connections may lead to the same frozen node.
+			if failed.Code == "timeout" && ctx.Err() == nil && e.responses.Load() == responses {
+				// The idle connections may lead to the same frozen node. One that answers other requests is only busy.
 				e.closeIdleConnections()
 			}
 			return nil, failed
 		}
+		e.responses.Add(1)
 		if ms, err := strconv.ParseInt(r.Header.Get("X-Dynamo-Time-Ms"), 10, 64); err == nil {
 			c.clock.record(time.UnixMilli(ms), sent)
 		}
@@ -195,77 +192,4 @@ func responseError(call *call, e *endpoint, r *response) *Error {
 		err.ETag = r.Header.Get("ETag")
 	}
 	return err
-}
-
-// newTransport takes 0 for any number of connections.
-func newTransport(caFile string, maxConnections int) *http.Transport {
-	return &http.Transport{
-		DialContext: dial,
-		DialTLSContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			return dialTLS(ctx, network, address, caFile)
-		},
-		// Limiting the calls is not enough: a call takes the first connection that is free, and its own handshake goes on.
-		MaxConnsPerHost: maxConnections,
-		// With the default of two, almost every parallel request would cost a handshake.
-		MaxIdleConnsPerHost: cmp.Or(maxConnections, 256),
-		// A node closes an idle connection after 60 seconds.
-		IdleConnTimeout:    50 * time.Second,
-		DisableCompression: true,
-	}
-}
-
-// dial opens a connection that ends with a reset. After an ordinary close, the kernel would keep resending the lost
-// packets of an abandoned write, which could then replace a later one.
-func dial(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := (&net.Dialer{Timeout: connectTimeout}).DialContext(ctx, network, address)
-	if err != nil {
-		return nil, err
-	}
-	if err := conn.(*net.TCPConn).SetLinger(0); err != nil {
-		conn.Close()
-		return nil, err
-	}
-	return conn, nil
-}
-
-func dialTLS(ctx context.Context, network, address, caFile string) (net.Conn, error) {
-	roots, err := loadCAs(caFile)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	conn, err := dial(ctx, network, address)
-	if err != nil {
-		return nil, err
-	}
-	host, _, _ := net.SplitHostPort(address)
-	secure := tls.Client(conn, &tls.Config{ServerName: host, RootCAs: roots})
-	if err := secure.HandshakeContext(ctx); err != nil {
-		conn.Close()
-		return nil, err
-	}
-	return resettingConn{secure}, nil
-}
-
-// A resettingConn closes without a TLS alert, which a node would take for a half-close, and which can block.
-type resettingConn struct{ *tls.Conn }
-
-func (c resettingConn) Close() error { return c.NetConn().Close() }
-
-// loadCAs returns nil, which stands for the public CAs, if there is no file name.
-func loadCAs(file string) (*x509.CertPool, error) {
-	if file == "" {
-		return nil, nil
-	}
-	pem, err := os.ReadFile(file)
-	if err != nil {
-		return nil, fmt.Errorf("cannot read the CA file: %w", err)
-	}
-	roots := x509.NewCertPool()
-	// The parser would skip a certificate after a mark, and a bundle can have one for each file that it was joined from.
-	if !roots.AppendCertsFromPEM(bytes.ReplaceAll(pem, []byte(byteOrderMark), nil)) {
-		return nil, fmt.Errorf("the CA file %s is not PEM, or has no certificate; convert it if it is DER or UTF-16", file)
-	}
-	return roots, nil
 }

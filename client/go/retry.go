@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -25,6 +26,9 @@ const (
 	maxRestamps = 3
 	// An attempt with less time would only replace the last real error with a timeout.
 	minAttempt = 50 * time.Millisecond
+	// An attempt gets most of a time that is shorter than this. Half would often be too little for a busy node, and each
+	// timeout costs a connection.
+	shortAttempt = time.Second
 )
 
 // A call is what the application asks for. It is sent as a series of attempts.
@@ -167,7 +171,7 @@ func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, deadline
 		if isLast {
 			return left
 		}
-		return max(min(left, minAttempt), left/2)
+		return max(min(left, minAttempt), min(left*3/4, shortAttempt), left/2)
 	}
 	if write.isStamped() && write.attempt == 1 {
 		for i := 0; i < 2 && c.clock.needsSample(); i++ {
@@ -218,6 +222,7 @@ func (e *Error) settlesAllAttempts() bool {
 type endpoint struct {
 	url        string
 	transports [laneCount]*http.Transport // An address from the routing table has only that of the plain lane.
+	responses  atomic.Uint64
 
 	// The pool's mutex guards these.
 	failures int // Since it has last served a call.

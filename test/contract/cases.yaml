@@ -13,12 +13,13 @@
 #     attempt     the attempt number. It is required for a write.
 #     to          the server: A is the one that the client has used first, then B and C
 #     stamp       "same" as in the previous request. Otherwise it must be the present cluster time.
-#     connection  "reused" from earlier requests, or "new"
+#     connection  "reused" from earlier requests, "new", or "idle" since the call made `meanwhile`
 #     gets        "ok", "hang up" (closes the connection), "silence", "garbage" (not HTTP), "half" (of a body),
 #                 "too much" (like "ok", but one byte over 64 MiB, in chunks), or a response with `status`, `code`,
 #                 `maybeApplied`, `headers` and `body`. After "silence" the client must reset the connection.
 #     afterMs     delays the response. `atMostInFlight` in the step bounds how many are delayed at a time.
 #     skipMs      sets cluster time forward, and reports it in the response
+#     minTimeoutMs  the least `timeout_ms` that the request may have
 #   told      what the caller is told: "ok" (the default), or the `code` and `maybeApplied` of an error
 #   times     makes that many calls, each with its own key, and `atOnce` (default: 16) at a time
 #   always    instead of `requests`: the response to every request. `atMost` bounds their number.
@@ -27,6 +28,7 @@
 #   waitMs    waits before the step
 #   repeats   the application repeats the write that has just failed
 #   cancels   the application cancels the call when the last request has arrived
+#   meanwhile the application makes another call, which succeeds, when the first request has arrived
 #
 # All requests of a call must have the same ID, context, condition, query and body, and no other call may have that ID.
 
@@ -164,6 +166,21 @@ cases:
     calls: [put]
     steps:
       - { always: silence, atMost: 5, told: { code: timeout, maybeApplied: true } }
+
+  - name: an attempt gets most of a short timeout
+    timeoutMs: 1300
+    calls: [get]
+    steps:
+      - requests: [{ minTimeoutMs: 650, gets: ok }]
+
+  - name: a timeout leaves the idle connections to an endpoint that answers other requests
+    timeoutMs: 4000
+    calls: [put]
+    steps:
+      - meanwhile: true
+        requests:
+          - { attempt: 1, gets: silence }
+          - { attempt: 2, stamp: same, connection: idle, gets: ok }
 
   - name: every endpoint is tried before any is tried again, whatever Retry-After says
     endpoints: 3
@@ -394,6 +411,34 @@ cases:
     calls: [get]
     steps:
       - { always: garbage, told: { maybeApplied: false } }
+
+# The order of the queue (rule 11). Each case has a new client, and a server that takes 500 ms for a put, so 64 calls in
+# flight make 128 a second. Without a deadline, every put must succeed. The fields of a case are:
+#
+#   times            the number of puts. One starts `everyMs`, or whenever fewer than `atOnce` are pending.
+#   deadlineMs       the application gives each put up after this long
+#   atLeast          how many must succeed `withinMs` of their start (default: all)
+#   atMostAbandoned  bounds the requests that the client resets (default: 0)
+
+overload:
+  - name: at twice the capacity, fresh calls overtake the others, which are served later
+    times: 1280
+    everyMs: 4
+    withinMs: 1200
+    atLeast: 320
+
+  - name: calls that are about to be given up are not sent
+    times: 1536
+    everyMs: 4
+    deadlineMs: 1500
+    withinMs: 2000
+    atLeast: 500
+    atMostAbandoned: 48
+
+  - name: callers in a loop starve no other caller
+    times: 1280
+    atOnce: 128
+    withinMs: 6000
 
 # The cases of the section "Routing". Each has a new process, whose client reads a binding with one endpoint. That serves a
 # table of `members` scripted servers (default: 6), with three replicas. A member refuses a request for another cluster.

@@ -16,8 +16,9 @@ import {
   ScriptedServer,
 } from "../support/clients/scripted-server.ts";
 import { until } from "../support/until.ts";
-import { type Command, Driver } from "../support/clients/driver.ts";
+import { type Command, Driver, DRIVERS } from "../support/clients/driver.ts";
 import { describeBindingFiles } from "./binding-files.ts";
+import { type OverloadCase, runOverloadCase } from "./overload.ts";
 import { type RoutingCase, runRoutingCase } from "./routing.ts";
 
 /** Runs cases.yaml, whose header explains the fields of these types. */
@@ -47,16 +48,18 @@ interface Step {
   readonly waitMs?: number;
   readonly repeats?: boolean;
   readonly cancels?: boolean;
+  readonly meanwhile?: boolean;
 }
 
 interface Exchange {
   readonly attempt?: number;
   readonly to?: "A" | "B" | "C";
   readonly stamp?: "same";
-  readonly connection?: "reused" | "new";
+  readonly connection?: "reused" | "new" | "idle";
   readonly gets: Response;
   readonly afterMs?: number;
   readonly skipMs?: number;
+  readonly minTimeoutMs?: number;
 }
 
 type Response =
@@ -95,8 +98,9 @@ const identity = certificate("first");
 export function describeContract(name: string, commandLine: string): void {
   describe(`the client contract: ${name}`, () => {
     const text = readFileSync(new URL("cases.yaml", import.meta.url), "utf8");
-    const { cases, routing } = load(text, { schema: YAML11_SCHEMA }) as {
+    const { cases, overload, routing } = load(text, { schema: YAML11_SCHEMA }) as {
       cases: Case[];
+      overload: OverloadCase[];
       routing: RoutingCase[];
     };
     let driver: Driver;
@@ -108,6 +112,12 @@ export function describeContract(name: string, commandLine: string): void {
         await Promise.all((each.calls ?? WRITES).map((kind) => new CaseRun(driver, each, kind).run()));
       });
     describeBindingFiles(commandLine);
+    describe("overload", () => {
+      // Nothing can interrupt a Python thread that waits for a lock, so the blocking client has no deadlines.
+      const hasDeadlines = commandLine !== DRIVERS.Python;
+      for (const each of overload)
+        if (hasDeadlines || each.deadlineMs === undefined) it(each.name, () => runOverloadCase(driver, each));
+    });
     describe("routing", () => {
       for (const each of routing) it(each.name, () => runRoutingCase(commandLine, each));
     });
@@ -138,6 +148,7 @@ class CaseRun {
   #client!: Omit<Command, "call">;
   #step: Step = {};
   #last: Received | undefined;
+  #idleSocket: Socket | undefined;
   #broken: Response | undefined;
   #brokenRequests = 0;
   #inFlight = 0;
@@ -190,7 +201,7 @@ class CaseRun {
     );
   }
 
-  async #call({ requests, told = "ok", repeats = false, cancels = false }: Step): Promise<void> {
+  async #call({ requests, told = "ok", repeats = false, cancels = false, meanwhile }: Step): Promise<void> {
     const key = `key-${repeats ? this.#keys : ++this.#keys}`;
     const received: Received[] = [];
     this.#received.set(key, received);
@@ -204,6 +215,10 @@ class CaseRun {
     if (cancels) {
       await Promise.race([reply, until(() => received.length === requests!.length)]);
       await this.#driver.run({ ...this.#client, call: "cancel" });
+    }
+    if (meanwhile) {
+      await until(() => received.length > 0);
+      await this.#driver.run({ ...this.#client, ...CALLS.get, key: "meanwhile" });
     }
     const { error } = await reply;
     const label = `${this.#kind} of ${key}`;
@@ -247,6 +262,9 @@ class CaseRun {
       expect(request.isNewConnection, `${label}: new connection`).to.equal(true);
     if (expected.connection === "reused")
       expect(request.connections, `${label}: connections`).to.equal(previous!.connections);
+    if (expected.connection === "idle")
+      expect(socket === this.#idleSocket, `${label}: idle connection`).to.equal(true);
+    expect(timeoutOf(request), `${label}: timeout_ms`).to.be.at.least(expected.minTimeoutMs ?? 1);
     if (expected.gets === "silence")
       await until(`the connection of ${label} is reset`, () => {
         // If a FIN has come first, only a write notices the reset. An empty one cannot provoke it.
@@ -264,6 +282,10 @@ class CaseRun {
     const { target, socket } = request;
     const [clusterMs, connections] = [server.nowMs(), server.connections];
     if (target.startsWith("/v1/time")) return { status: 200, headers: { [TIME_HEADER]: String(clusterMs) } };
+    if (target.includes("/meanwhile?")) {
+      this.#idleSocket = socket;
+      return success(request);
+    }
     if (!this.#order.includes(index)) this.#order.push(index);
     if (this.#broken !== undefined && index === this.#order[0]) {
       this.#brokenRequests += 1;

@@ -23,6 +23,8 @@ from ._router import Route, Router, may_route
 from ._runtime import CaFile, Request, Response, Runtime, Stop, Watchdog
 
 MIN_ATTEMPT_S = 0.05
+# An attempt gets most of a shorter time. Half is often too little for a busy node, and a timeout costs a connection.
+_SHORT_ATTEMPT_S = 1.0
 _MAX_RETRY_TOKENS = 200.0
 # A node that cannot serve closes the connection, so a load balancer may pick another node. These retries count as one,
 # so that enough retries and tokens are left to wait out a short outage of all nodes.
@@ -291,7 +293,7 @@ class Caller:
         if len(tried) < self.retries:
             if route is not None or not self._pool.is_last_responsive(endpoint):
                 # Leave time for a retry: a request can be stuck on a node that answers probes, or behind a proxy.
-                timeout = max(min(timeout, MIN_ATTEMPT_S), timeout / 2)
+                timeout = max(min(timeout, MIN_ATTEMPT_S), min(timeout * 0.75, _SHORT_ATTEMPT_S), timeout / 2)
             interval = _WATCH_CHECK_S if call.wait else _CALL_CHECK_S
             watchdog = Watchdog(interval, partial(self._pool.is_frozen, endpoint, tried, interval))
         # Give the node a slightly shorter timeout, so that its error response arrives in time.

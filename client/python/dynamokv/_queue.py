@@ -5,19 +5,24 @@ from __future__ import annotations
 import math
 import os
 import threading
+import time
 from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from typing import NamedTuple
 
 from ._error import DynamoError
 from ._runtime import Runtime, Stop
 
 _MAX_CONCURRENT_CALLS = 64
 _QUEUE_TIMEOUT_S = 30
+_STANDING_S = 0.1  # The queue stands once its oldest call has waited for this long. A call that has waited for less is fresh.
+_OLDEST_EVERY = 4  # In a standing queue, one of this many turns still goes to the oldest call, so that none starves.
+_PATIENCE_MEMORY_S = 1  # how long the queue remembers that a call has given up
 
 
 class CallQueue:
-    """Admits calls in the order of their arrival. With a semaphore, a thread that calls in a loop could starve others."""
+    """Admits calls by rule 11 of docs/reference/client-contract.md."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
@@ -51,21 +56,33 @@ class CallQueue:
         return self._lines.get(os.getpid()) or self._lines.setdefault(os.getpid(), _Line())
 
 
+class _Waiter(NamedTuple):
+    ticket: Stop
+    since: float
+    turns: int
+    """How many the queue had given when the call arrived. Calls that were queued at once share it."""
+
+
 class _Line:
     def __init__(self) -> None:
         self._lock = threading.RLock()  # reentrant, for signal handlers
-        self._waiting: OrderedDict[Stop, None] = OrderedDict()
+        self._waiting: OrderedDict[Stop, _Waiter] = OrderedDict()
         self._running: set[Stop] = set()
         self._limit: float = _MAX_CONCURRENT_CALLS
+        self._turns = 0
+        # When a call last gave up in the queue, and how long it had waited.
+        self._gave_up_at, self._patience = -math.inf, 0.0
 
     def add(self, ticket: Stop) -> None:
         with self._lock:
-            self._waiting[ticket] = None
+            self._waiting[ticket] = _Waiter(ticket, time.monotonic(), self._turns)
             self._admit()
 
     def remove(self, ticket: Stop) -> None:
         with self._lock:
-            self._waiting.pop(ticket, None)
+            if (waiter := self._waiting.pop(ticket, None)) is not None:
+                self._gave_up_at = time.monotonic()
+                self._patience = self._gave_up_at - waiter.since
             self._running.discard(ticket)
             self._admit()
 
@@ -75,7 +92,25 @@ class _Line:
             self._admit()
 
     def _admit(self) -> None:
-        while self._waiting and len(self._running) < self._limit:
-            ticket, _ = self._waiting.popitem(last=False)
-            self._running.add(ticket)
-            ticket.set()
+        while self._waiting and len(self._running) < self._limit and (waiter := self._next()) is not None:
+            self._waiting.pop(waiter.ticket, None)
+            self._running.add(waiter.ticket)
+            self._turns += 1
+            waiter.ticket.set()
+
+    def _next(self) -> _Waiter | None:
+        """Returns None if the slot should stay free until another call arrives or ends."""
+        oldest, newest = next(iter(self._waiting.values())), next(reversed(self._waiting.values()))
+        if self._limit == math.inf:
+            return oldest
+        now = time.monotonic()
+        overtakes = (_STANDING_S < now - oldest.since < _QUEUE_TIMEOUT_S / 2 and now - newest.since < _STANDING_S
+                     and newest.turns > oldest.turns and self._turns % _OLDEST_EVERY != 0)
+        for waiter in (newest, oldest) if overtakes else (oldest, newest):
+            if not self._is_late(waiter, now):
+                return waiter
+        return None if self._running else newest
+
+    def _is_late(self, waiter: _Waiter, now: float) -> bool:
+        """Whether the call will probably be canceled soon. If it were in flight then, it would take its connection along."""
+        return now - self._gave_up_at < _PATIENCE_MEMORY_S and self._patience / 2 < now - waiter.since < self._patience * 2

@@ -19,6 +19,7 @@ async function run(command: Command, { client, cancellation, lastError }: State)
   const { bucket = "", key = "", value = "", context, ifMatch, ifAbsent } = command;
   const options = {
     ...(command.cancelable && { signal: cancellation.signal }),
+    ...(command.deadlineMs !== undefined && { signal: AbortSignal.timeout(command.deadlineMs) }),
     ...(command.repeats && {
       requestId: lastError!.requestId,
       firstSentMs: lastError!.firstSentMs,

@@ -148,6 +148,8 @@ async def respond(command):
     state = states.get(command["client"]) or SimpleNamespace(client=None, cancelable=[], error=None)
     if command.get("cancelable"):
         state.cancelable.append(asyncio.current_task())
+    if "deadlineMs" in command:
+        asyncio.get_running_loop().call_later(command["deadlineMs"] / 1000, asyncio.current_task().cancel)
     try:
         if state.client is None:
             state.client = connect(command)

@@ -73,6 +73,8 @@ export interface Command {
   readonly times?: number;
 
   readonly cancelable?: boolean;
+  /** The application gives a put up after this long, wherever it is, in the way that is usual in its language. */
+  readonly deadlineMs?: number | undefined;
   /** Repeats the client's last write that failed, in the way that its documentation advises. */
   readonly repeats?: boolean;
 }

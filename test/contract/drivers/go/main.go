@@ -26,6 +26,7 @@ type command struct {
 	Routing                                   *bool
 	Endpoints                                 []string
 	TimeoutMs, HoldMs, TTLSeconds, Times      int
+	DeadlineMs                                int
 	Context, IfMatch                          *string
 	IfAbsent, Consistent, Cancelable, Repeats bool
 }
@@ -114,6 +115,11 @@ func run(c command, s *state) (reply, error) {
 	ctx := context.Background()
 	if c.Cancelable {
 		ctx = s.cancelable
+	}
+	if c.DeadlineMs > 0 {
+		var cancel func()
+		ctx, cancel = context.WithTimeout(ctx, time.Duration(c.DeadlineMs)*time.Millisecond)
+		defer cancel()
 	}
 	options := optionsOf(c, s)
 	switch c.Call {

@@ -24,6 +24,8 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 
 /** The driver of the Java client. See test/support/clients/driver.ts. */
@@ -32,10 +34,11 @@ public final class Driver {
       long id, String client, String[] endpoints, Long timeoutMs, String call, String bucket, String key, String value,
       String context, String ifMatch, boolean ifAbsent, boolean consistent, long holdMs, boolean cancelable,
       boolean repeats, Long ttlSeconds, boolean binding, String caFile, String user, String password, int times,
-      Boolean routing) {}
+      Boolean routing, Long deadlineMs) {}
 
   private static final Gson GSON = new Gson();
   private static final PrintStream OUT = new PrintStream(System.out, true, UTF_8);
+  private static final ScheduledExecutorService DEADLINES = Executors.newSingleThreadScheduledExecutor();
   private static final Map<String, Driver> BY_CLIENT = new ConcurrentHashMap<>();
 
   private final DynamoClient.Builder builder = DynamoClient.builder();
@@ -65,7 +68,12 @@ public final class Driver {
       Command command = GSON.fromJson(line, Command.class);
       try {
         Driver driver = BY_CLIENT.computeIfAbsent(command.client, name -> new Driver(command));
-        threads.execute(() -> driver.respond(command));
+        if (command.deadlineMs == null) threads.execute(() -> driver.respond(command));
+        else {
+          var thread = new Thread(() -> driver.respond(command));
+          thread.start();
+          DEADLINES.schedule(thread::interrupt, command.deadlineMs, TimeUnit.MILLISECONDS);
+        }
       } catch (IllegalArgumentException | IllegalStateException refusal) {
         OUT.println(GSON.toJson(Map.of("id", command.id, "error", describe(refusal))));
       }

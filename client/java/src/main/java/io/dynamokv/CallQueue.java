@@ -1,44 +1,92 @@
 package io.dynamokv;
 
-import java.util.LinkedHashSet;
-import java.util.Set;
+import static io.dynamokv.ClusterClock.monotonicMs;
+
+import java.util.Comparator;
+import java.util.TreeSet;
 import java.util.concurrent.CountDownLatch;
 
 /**
- * Limits the calls in flight, and lets the others wait in order. Otherwise each call of a burst would open a
- * connection, and the node would spend its time on handshakes.
- *
- * <p>A Semaphore would not do, because a waiter that wakes up to check for its cancellation would lose its place.
+ * Limits the calls in flight, by rule 11 of docs/reference/client-contract.md. Otherwise each call of a burst would
+ * open a connection, and the node would spend its time on handshakes.
  */
 final class CallQueue {
+  /** The queue stands once its oldest call has waited for this long. A call that has waited for less is fresh. */
+  private static final long STANDING_MS = 100;
+  /** In a standing queue, one of this many turns still goes to the oldest call, so that none starves. */
+  private static final int OLDEST_EVERY = 4;
+  /** How long the queue remembers that a call has given up. */
+  private static final long PATIENCE_MEMORY_MS = 1_000;
+
+  /**
+   * @param turn opens when the call may begin
+   * @param turns how many the queue had given when the call arrived. Calls that were queued at once share it.
+   */
+  record Ticket(CountDownLatch turn, long number, long sinceMs, long turns) {}
+
   private final int limit;
-  private final Set<CountDownLatch> waiting = new LinkedHashSet<>();
+  private final long timeoutMs;
+  private final TreeSet<Ticket> waiting = new TreeSet<>(Comparator.comparingLong(Ticket::number));
   private int running;
+  private long tickets;
+  private long turns;
+  /** How long the last call that gave up in the queue had waited, and until when that counts. */
+  private long patienceMs;
+  private long patienceUntilMs = Long.MIN_VALUE;
 
-  CallQueue(int limit) {
+  /** The timeout is how long a call may stay queued. */
+  CallQueue(int limit, long timeoutMs) {
     this.limit = limit;
+    this.timeoutMs = timeoutMs;
   }
 
-  /** The latch opens when the call may begin. Pass it to {@link #leave}, whether it has opened or not. */
-  synchronized CountDownLatch enter() {
-    var turn = new CountDownLatch(1);
-    waiting.add(turn);
-    admitNext();
-    return turn;
+  /** Pass the ticket to {@link #leave}, whether its turn has come or not. */
+  synchronized Ticket enter() {
+    var ticket = new Ticket(new CountDownLatch(1), tickets++, monotonicMs(), turns);
+    waiting.add(ticket);
+    admit();
+    return ticket;
   }
 
-  synchronized void leave(CountDownLatch turn) {
-    if (waiting.remove(turn)) return;
-    running--;
-    admitNext();
+  synchronized void leave(Ticket ticket) {
+    if (waiting.remove(ticket)) {
+      patienceMs = monotonicMs() - ticket.sinceMs;
+      patienceUntilMs = monotonicMs() + PATIENCE_MEMORY_MS;
+    } else {
+      running--;
+      admit();
+    }
   }
 
-  private void admitNext() {
-    if (running == limit || waiting.isEmpty()) return;
-    CountDownLatch next = waiting.iterator().next();
-    waiting.remove(next);
-    running++;
-    next.countDown();
+  private void admit() {
+    while (running < limit && !waiting.isEmpty()) {
+      Ticket next = next();
+      if (next == null) return;
+      waiting.remove(next);
+      running++;
+      turns++;
+      next.turn.countDown();
+    }
+  }
+
+  /** Returns null if the slot should stay free until another call arrives or ends. */
+  private Ticket next() {
+    Ticket oldest = waiting.first();
+    Ticket newest = waiting.last();
+    if (limit == 1) return oldest;
+    long nowMs = monotonicMs();
+    long waitedMs = nowMs - oldest.sinceMs;
+    boolean overtakes = waitedMs > STANDING_MS && waitedMs < timeoutMs / 2 && nowMs - newest.sinceMs < STANDING_MS
+        && newest.turns > oldest.turns && turns % OLDEST_EVERY != 0;
+    if (overtakes && !isLate(newest, nowMs)) return newest;
+    if (!isLate(oldest, nowMs)) return oldest;
+    return !isLate(newest, nowMs) || running == 0 ? newest : null;
+  }
+
+  /** Whether the call will probably be canceled soon. If it were in flight then, it would take its connection along. */
+  private boolean isLate(Ticket ticket, long nowMs) {
+    long waitedMs = nowMs - ticket.sinceMs;
+    return nowMs < patienceUntilMs && waitedMs > patienceMs / 2 && waitedMs < patienceMs * 2;
   }
 
   @Override

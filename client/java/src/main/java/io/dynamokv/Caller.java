@@ -27,6 +27,8 @@ final class Caller {
   private static final int MAX_RESTAMPS = 3;
   private static final int MAX_TIME_REQUESTS = 2;
   private static final long MIN_ATTEMPT_MS = 50;
+  /** An attempt gets most of a shorter time. Half is often too little for a busy node, and a timeout costs a connection. */
+  private static final long SHORT_ATTEMPT_MS = 1_000;
   private static final long TABLE_TIMEOUT_MS = 5_000;
   private static final long PROBE_MS = 2_000;
   private static final long MIN_BACKOFF_MS = 20;
@@ -54,7 +56,7 @@ final class Caller {
     endpoints = new Endpoints(binding.endpoints());
     connections = new Connections(binding.caFile());
     for (var kind : Call.Kind.values()) {
-      queues.put(kind, new CallQueue(kind == Call.Kind.WATCH ? Integer.MAX_VALUE : maxConcurrency));
+      queues.put(kind, new CallQueue(kind == Call.Kind.WATCH ? Integer.MAX_VALUE : maxConcurrency, queueTimeoutMs));
       budgets.put(kind, new RetryBudget());
     }
     this.queueTimeoutMs = queueTimeoutMs;
@@ -87,14 +89,15 @@ final class Caller {
   <T> T execute(Call<T> call) {
     if (call.skipsQueue) return new Run<>(call).finish();
     CallQueue queue = queues.get(call.kind);
-    CountDownLatch turn = queue.enter();
+    CallQueue.Ticket ticket = queue.enter();
     try {
-      if (await(turn, monotonicMs() + queueTimeoutMs, QUEUE_CHECK_MS, call.isCanceled)) return new Run<>(call).finish();
+      if (await(ticket.turn(), monotonicMs() + queueTimeoutMs, QUEUE_CHECK_MS, call.isCanceled))
+        return new Run<>(call).finish();
       if (isAborted(call.isCanceled)) throw notSent(call, "aborted", whyAborted());
       throw notSent(call, "client_busy", "the call was not sent within " + queueTimeoutMs + " ms (" + queue
           + "); make fewer concurrent calls, or raise the builder's queueTimeout");
     } finally {
-      queue.leave(turn);
+      queue.leave(ticket);
     }
   }
 
@@ -234,7 +237,8 @@ final class Caller {
 
     private long attemptMs() {
       long remainingMs = Math.max(1, deadlineMs - monotonicMs());
-      return retries == RETRIES ? remainingMs : Math.max(Math.min(remainingMs, MIN_ATTEMPT_MS), remainingMs / 2);
+      long shareMs = Math.max(Math.min(remainingMs * 3 / 4, SHORT_ATTEMPT_MS), remainingMs / 2);
+      return retries == RETRIES ? remainingMs : Math.max(Math.min(remainingMs, MIN_ATTEMPT_MS), shareMs);
     }
 
     /** Rules 7 and 8: the call has been served, so its earlier errors were those of single nodes. */
@@ -301,7 +305,8 @@ final class Caller {
       boolean mayHaveArrived = request.isWrite() && exchange.isSent;
       if (isAborted(call.isCanceled)) throw aborted(mayHaveArrived);
       // Behind a load balancer, other connections may lead to the same node, and each would use up an attempt.
-      if (exchange.isSent) connections.closeIdle(endpoint, call.kind);
+      // But an endpoint that has answered other requests during a timeout is only busy.
+      if (exchange.isSent && (isDone || !exchange.wasOvertaken())) connections.closeIdle(endpoint, call.kind);
       endpoints.markDown(endpoint, !isDone);
       if (!isDone) throw new Failure("timeout", endpoint + " did not respond in time", null, mayHaveArrived, null);
       if (exchange.error instanceof Connections.ResponseTooLarge tooLarge) {

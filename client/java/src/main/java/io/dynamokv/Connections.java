@@ -18,6 +18,7 @@ import java.util.WeakHashMap;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicLong;
 import javax.net.SocketFactory;
 import okhttp3.Callback;
 import okhttp3.Connection;
@@ -43,6 +44,8 @@ final class Connections {
 
   private final OkHttpClient shared;
   private final Map<Pool, OkHttpClient> clients = new ConcurrentHashMap<>();
+  /** How many responses each endpoint has sent. */
+  private final Map<String, AtomicLong> responses = new ConcurrentHashMap<>();
   private final Set<Connection> used = Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
 
   /** Without a CA file, it trusts the JVM's CAs. */
@@ -69,7 +72,8 @@ final class Connections {
   }
 
   Exchange start(String endpoint, Call.Kind kind, Request.Builder request) {
-    var exchange = new Exchange(client(endpoint, kind), request);
+    var counter = responses.computeIfAbsent(endpoint, url -> new AtomicLong());
+    var exchange = new Exchange(client(endpoint, kind), counter, request);
     exchange.enqueue();
     return exchange;
   }
@@ -98,11 +102,15 @@ final class Connections {
 
     private final OkHttpClient client;
     private final Request request;
+    private final AtomicLong endpointResponses;
+    private final long responsesBefore;
     private okhttp3.Call call;
     private boolean isCanceled;
 
-    private Exchange(OkHttpClient client, Request.Builder request) {
+    private Exchange(OkHttpClient client, AtomicLong endpointResponses, Request.Builder request) {
       this.client = client;
+      this.endpointResponses = endpointResponses;
+      responsesBefore = endpointResponses.get();
       this.request = request.header("Accept-Encoding", "identity").tag(Exchange.class, this).build();
     }
 
@@ -110,6 +118,11 @@ final class Connections {
       if (isCanceled) return;
       call = client.newCall(request);
       call.enqueue(this);
+    }
+
+    /** Whether the endpoint has answered any request since this one began. */
+    boolean wasOvertaken() {
+      return endpointResponses.get() != responsesBefore;
     }
 
     /** Resets the connection. */
@@ -134,6 +147,7 @@ final class Connections {
           throw new ResponseTooLarge();
         }
         reply = new Reply(response.code(), response.headers(), body.bytes());
+        endpointResponses.incrementAndGet();
         return response.newBuilder().code(200).build();
       } catch (IOException cause) {
         error = cause;

@@ -1,6 +1,7 @@
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoError } from "../../../client/errors.ts";
-import { CallQueue } from "../../../client/retry.ts";
+import { CallQueue } from "../../../client/queue.ts";
 
 /** A call that stays pending until the test finishes it. */
 function pendingCall(name: string, log: string[]): { call: () => Promise<void>; finish: () => void } {
@@ -46,6 +47,24 @@ describe("CallQueue", () => {
     );
     expect(await codeOf(queue.run(() => Promise.resolve(), {}))).to.equal("ok");
   });
+
+  for (const [name, maxConcurrency, hasTurnBetween] of [
+    ["calls that were queued at once", 2, false],
+    ["all calls if only one may be in flight", 1, true],
+  ] as const)
+    it(`keeps the order of ${name}, although the queue stands`, async () => {
+      const queue = new CallQueue({ maxConcurrency, queueTimeoutMs: 60_000 });
+      const started: string[] = [];
+      const names = "abcdefghij".split("");
+      const calls = names.map((each) => pendingCall(each, started));
+      const runs = calls.slice(0, 5).map(({ call }) => queue.run(call, {}));
+      if (hasTurnBetween) calls[0]!.finish();
+      await sleep(150);
+      runs.push(...calls.slice(5).map(({ call }) => queue.run(call, {})));
+      for (const { finish } of calls) finish();
+      await Promise.all(runs);
+      expect(started).to.deep.equal(names);
+    });
 
   it("rejects with client_busy, without an endpoint, if a call is queued too long", async () => {
     const queue = new CallQueue({ maxConcurrency: 1, queueTimeoutMs: 20 });

@@ -1,0 +1,61 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect } from "chai";
+import pLimit from "p-limit";
+import { TIME_HEADER } from "../../common/api/http.ts";
+import type { Driver, Reply } from "../support/clients/driver.ts";
+import { ScriptedServer } from "../support/clients/scripted-server.ts";
+
+/** Runs the section "overload" of cases.yaml, which explains these fields. */
+export interface OverloadCase {
+  readonly name: string;
+  readonly times: number;
+  readonly everyMs?: number;
+  readonly atOnce?: number;
+  readonly deadlineMs?: number;
+  readonly withinMs: number;
+  readonly atLeast?: number;
+  readonly atMostAbandoned?: number;
+}
+
+const SERVICE_MS = 500;
+
+export async function runOverloadCase(driver: Driver, testCase: OverloadCase): Promise<void> {
+  const { name, times, everyMs = 0, atOnce = Infinity, deadlineMs, withinMs } = testCase;
+  let abandoned = 0;
+  const server = await ScriptedServer.start(({ method, socket }) => {
+    if (method !== "PUT") return { status: 200, headers: { [TIME_HEADER]: String(Date.now()) } };
+    return sleep(SERVICE_MS).then(() => {
+      if (socket.destroyed) abandoned += 1;
+      return { status: 204, headers: { "X-Dynamo-Context": "written", ETag: '"2"' } };
+    });
+  });
+  const client = { client: name, endpoints: [server.endpoint], timeoutMs: 60_000 };
+  const put = async (i: number): Promise<Reply & { tookMs: number }> => {
+    const startedMs = performance.now();
+    const reply = await driver.run({
+      ...client,
+      call: "put",
+      bucket: "b",
+      key: `key-${i}`,
+      value: "v",
+      deadlineMs,
+    });
+    return { ...reply, tookMs: performance.now() - startedMs };
+  };
+  try {
+    // The first call loads the client's code.
+    await driver.run({ ...client, call: "put", bucket: "b", key: "first", value: "v" });
+    const limit = pLimit(atOnce);
+    const replies = await Promise.all(
+      Array.from({ length: times }, (_, i) => sleep(i * everyMs).then(() => limit(put, i))),
+    );
+    const served = replies.filter(({ error }) => error === undefined);
+    if (deadlineMs === undefined) expect(served.length, "calls served").to.equal(times);
+    const timely = served.filter(({ tookMs }) => tookMs < withinMs);
+    expect(timely.length, "calls served in time").to.be.at.least(testCase.atLeast ?? times);
+    expect(abandoned, "requests abandoned").to.be.at.most(testCase.atMostAbandoned ?? 0);
+  } finally {
+    await driver.run({ ...client, call: "close" });
+    await server.stop();
+  }
+}
