@@ -3,7 +3,7 @@ import type { Call } from "./retry.ts";
 
 /** The client's queue of calls: rule 11 of docs/reference/client-contract.md. */
 
-/** The queue stands once its oldest call has waited for this long. A call that has waited for less is fresh. */
+/** The queue stands if its oldest call is this much older than its newest. A younger call is fresh. */
 const STANDING_MS = 100;
 /** In a standing queue, one of this many turns still goes to the oldest call, so that none starves. */
 const OLDEST_EVERY = 4;
@@ -106,12 +106,11 @@ export class CallQueue {
   /** Returns undefined if the slot should stay free until another call arrives or ends. */
   #next(): Waiter | undefined {
     const [oldest, newest] = [this.#waiting.get(this.#firstTicket)!, this.#waiting.get(this.#lastTicket)!];
-    if (this.#maxConcurrency === 1) return oldest;
+    // In a single burst, no call has more time left than the oldest.
+    if (this.#maxConcurrency === 1 || newest.sinceMs - oldest.sinceMs < STANDING_MS) return oldest;
     const nowMs = performance.now();
-    const waitedMs = nowMs - oldest.sinceMs;
     const overtakes =
-      waitedMs > STANDING_MS &&
-      waitedMs < this.#queueTimeoutMs / 2 &&
+      nowMs - oldest.sinceMs < this.#queueTimeoutMs / 2 &&
       nowMs - newest.sinceMs < STANDING_MS &&
       newest.turns > oldest.turns &&
       this.#turns % OLDEST_EVERY !== 0;

@@ -12,7 +12,7 @@ import (
 
 const (
 	queueTimeout = 30 * time.Second
-	// The queue stands once its oldest call has waited for this long. A call that has waited for less is fresh.
+	// The queue stands if its oldest call is this much older than its newest. A younger call is fresh.
 	standing = 100 * time.Millisecond
 	// In a standing queue, one of this many turns still goes to the oldest call, so that none starves.
 	oldestEvery = 4
@@ -114,11 +114,11 @@ func (q *queue) admit() {
 // next returns nil if the slot should stay free until another call arrives or ends.
 func (q *queue) next() *waiter {
 	oldest, newest := q.waiting.Front().Value.(*waiter), q.waiting.Back().Value.(*waiter)
-	waited := time.Since(oldest.since)
-	overtakes := waited > standing && waited < queueTimeout/2 && time.Since(newest.since) < standing &&
+	overtakes := time.Since(oldest.since) < queueTimeout/2 && time.Since(newest.since) < standing &&
 		newest.turns != oldest.turns && q.turns%oldestEvery != 0
 	switch {
-	case q.limit == 1:
+	case q.limit == 1 || newest.since.Sub(oldest.since) < standing:
+		// In a single burst, no call has more time left than the oldest.
 		return oldest
 	case overtakes && !q.isLate(newest):
 		return newest

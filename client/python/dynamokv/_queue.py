@@ -16,7 +16,7 @@ from ._runtime import Runtime, Stop
 
 _MAX_CONCURRENT_CALLS = 64
 _QUEUE_TIMEOUT_S = 30
-_STANDING_S = 0.1  # The queue stands once its oldest call has waited for this long. A call that has waited for less is fresh.
+_STANDING_S = 0.1  # The queue stands if its oldest call is this much older than its newest. A younger call is fresh.
 _OLDEST_EVERY = 4  # In a standing queue, one of this many turns still goes to the oldest call, so that none starves.
 _PATIENCE_MEMORY_S = 1  # how long the queue remembers that a call has given up
 
@@ -101,10 +101,11 @@ class _Line:
     def _next(self) -> _Waiter | None:
         """Returns None if the slot should stay free until another call arrives or ends."""
         oldest, newest = next(iter(self._waiting.values())), next(reversed(self._waiting.values()))
-        if self._limit == math.inf:
+        # In a single burst, no call has more time left than the oldest.
+        if self._limit == math.inf or newest.since - oldest.since < _STANDING_S:
             return oldest
         now = time.monotonic()
-        overtakes = (_STANDING_S < now - oldest.since < _QUEUE_TIMEOUT_S / 2 and now - newest.since < _STANDING_S
+        overtakes = (now - oldest.since < _QUEUE_TIMEOUT_S / 2 and now - newest.since < _STANDING_S
                      and newest.turns > oldest.turns and self._turns % _OLDEST_EVERY != 0)
         for waiter in (newest, oldest) if overtakes else (oldest, newest):
             if not self._is_late(waiter, now):

@@ -11,7 +11,7 @@ import java.util.concurrent.CountDownLatch;
  * open a connection, and the node would spend its time on handshakes.
  */
 final class CallQueue {
-  /** The queue stands once its oldest call has waited for this long. A call that has waited for less is fresh. */
+  /** The queue stands if its oldest call is this much older than its newest. A younger call is fresh. */
   private static final long STANDING_MS = 100;
   /** In a standing queue, one of this many turns still goes to the oldest call, so that none starves. */
   private static final int OLDEST_EVERY = 4;
@@ -73,10 +73,10 @@ final class CallQueue {
   private Ticket next() {
     Ticket oldest = waiting.first();
     Ticket newest = waiting.last();
-    if (limit == 1) return oldest;
+    // In a single burst, no call has more time left than the oldest.
+    if (limit == 1 || newest.sinceMs - oldest.sinceMs < STANDING_MS) return oldest;
     long nowMs = monotonicMs();
-    long waitedMs = nowMs - oldest.sinceMs;
-    boolean overtakes = waitedMs > STANDING_MS && waitedMs < timeoutMs / 2 && nowMs - newest.sinceMs < STANDING_MS
+    boolean overtakes = nowMs - oldest.sinceMs < timeoutMs / 2 && nowMs - newest.sinceMs < STANDING_MS
         && newest.turns > oldest.turns && turns % OLDEST_EVERY != 0;
     if (overtakes && !isLate(newest, nowMs)) return newest;
     if (!isLate(oldest, nowMs)) return oldest;
