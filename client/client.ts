@@ -239,7 +239,9 @@ export class DynamoClient extends ForeignNames {
     // The table is fetched like a watch, so that it neither waits for other calls nor delays them.
     const load = async (): Promise<RoutingTable> => {
       const call = this.#call({ method: "GET", path: "/v1/ring", query: "", expected: [200] }, {});
-      return parseJson((await watchCaller.call(call)).response.body) as RoutingTable;
+      return parseJson(
+        (await watchCaller.call({ ...call, isBackground: true })).response.body,
+      ) as RoutingTable;
     };
     const urls = pool.configured.map((endpoint) => new URL(endpoint));
     const router =

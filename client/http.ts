@@ -29,6 +29,8 @@ export interface HttpRequest {
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
   readonly watchdog?: Watchdog | undefined;
+  /** No call waits for it, so it does not keep the process alive. */
+  readonly isBackground?: boolean;
 }
 
 /** Consulted at intervals while a request is pending. If it finds the endpoint frozen, the request times out early. */
@@ -72,6 +74,9 @@ export interface TlsOptions {
   readonly servername?: string | undefined;
 }
 
+/** The pending requests of all clients that keep the process alive. */
+let foregroundRequests = 0;
+
 export class HttpConnections {
   readonly #maxPerEndpoint: number;
   readonly #tls: TlsOptions;
@@ -102,6 +107,7 @@ export class HttpConnections {
     const pool = this.#pools.get(endpoint) ?? this.#open(endpoint, ca);
     const responsesBefore = pool.responses;
     let attempt!: Attempt;
+    if (!request.isBackground) foregroundRequests += 1;
     try {
       const response = await new Promise<HttpResponse>((resolve, reject) => {
         attempt = new Attempt(request, { resolve, reject, release: () => pool.release() });
@@ -121,6 +127,7 @@ export class HttpConnections {
         throw new TransportError("timeout", false, `${error.message}: its name did not resolve`);
       throw error;
     } finally {
+      if (!request.isBackground) foregroundRequests -= 1;
       pool.withdraw(attempt);
     }
   }
@@ -140,18 +147,21 @@ export class HttpConnections {
       headersTimeout: 0,
       bodyTimeout: 0,
       // Unlike closing the pool, the signal also aborts connections that are still being established.
-      connect: resettingConnector({
-        signal: this.#lifetime.signal,
-        lookup: (host, options, callback) => {
-          this.#resolving.add(endpoint);
-          dns.lookup(host, options, (...answer) => {
-            this.#resolving.delete(endpoint);
-            callback(...answer);
-          });
+      connect: resettingConnector(
+        {
+          signal: this.#lifetime.signal,
+          lookup: (host, options, callback) => {
+            this.#resolving.add(endpoint);
+            dns.lookup(host, options, (...answer) => {
+              this.#resolving.delete(endpoint);
+              callback(...answer);
+            });
+          },
+          ...(ca === undefined ? {} : { ca }),
+          ...(servername === undefined ? {} : { servername }),
         },
-        ...(ca === undefined ? {} : { ca }),
-        ...(servername === undefined ? {} : { servername }),
-      }),
+        () => foregroundRequests > 0,
+      ),
     });
     this.#pools.set(endpoint, pool);
     const [oldest] = this.#pools.entries();
@@ -262,6 +272,8 @@ class Attempt implements Dispatcher.DispatchHandler {
     this.#request = request;
     this.#resolvers = resolvers;
     this.#timer = setTimeout(this.#onTimeout, request.timeoutMs);
+    // Sockets never keep the process alive. This timer does.
+    if (request.isBackground) this.#timer.unref();
     this.#watchdogTimer =
       request.watchdog && setTimeout(() => void this.#checkEndpoint(), request.watchdog.intervalMs);
     request.signal?.addEventListener("abort", this.#onAbort, { once: true });

@@ -1,8 +1,8 @@
 import { createHash } from "node:crypto";
 import { CLUSTER_HEADER, type RoutingTable } from "../common/api/http.ts";
 import { parseEndpoint } from "./endpoints.ts";
-import type { DynamoError } from "./errors.ts";
-import type { HttpConnections } from "./http.ts";
+import { DynamoError } from "./errors.ts";
+import { type HttpConnections, TransportError } from "./http.ts";
 
 /**
  * Sends a call's first attempt straight to an owner of its key, which saves a hop (Dynamo §6.4). The rules are under
@@ -16,6 +16,11 @@ const MAX_TABLE_AGE_MS = 10_000;
 const PROBE_MS = 2_000;
 /** The members share this many attempts in flight equally, which bounds the client's connections. */
 const MAX_ROUTED = 200;
+/** A key is hot after this many gets. The counts start over with each table, and after MAX_COUNTED keys. */
+const HOT_GETS = 8;
+const MAX_COUNTED = 1_024;
+/** The application is warned once this many probes and fetches have failed, with no routed call between them. */
+const WARN_AFTER = 3;
 const KEY_PATH = /^\/v1\/(?:kv|items)\/([^/]+)\/([^/]+)/;
 
 type Headers = Readonly<Record<string, string>>;
@@ -31,8 +36,10 @@ interface Table {
   readonly headers: Headers;
   readonly expiresMs: number;
   readonly members: ReadonlyMap<string, Member>;
-  /** For each partition, its first reachable owner, and the one for plain requests. */
-  readonly owners: readonly { readonly first: Member | undefined; readonly nearest: Member | undefined }[];
+  /** For each partition, its first reachable owner, and those for plain requests. */
+  readonly owners: readonly { readonly first: Member | undefined; readonly nearby: readonly Member[] }[];
+  /** The number of recent gets, by the top 16 bits of the key's position. */
+  readonly gets: Map<number, number>;
 }
 
 /** Where one attempt goes. */
@@ -58,6 +65,8 @@ export class Router {
   readonly #scheme: string;
   #table: Table | undefined;
   #refreshAtMs = 0;
+  #failures = 0;
+  #hasWarned = false;
 
   /**
    * Returns undefined if an endpoint has a path, and so is a proxy's, or if a password would go to the members in the
@@ -79,6 +88,7 @@ export class Router {
 
   /** Returns undefined if the call should start at the configured endpoints. */
   route(call: {
+    readonly method: string;
     readonly path: string;
     readonly query: string;
     readonly headers: Headers;
@@ -88,11 +98,14 @@ export class Router {
     if (performance.now() >= this.#refreshAtMs) void this.#refresh();
     const table = this.#table;
     if (table === undefined || performance.now() >= table.expiresMs) return undefined;
-    const owners = table.owners[partitionOf(positionOf(decode(bucket), decode(key)), table.owners.length)];
+    const position = positionOf(decode(bucket), decode(key));
+    const { first, nearby = [] } = table.owners[partitionOf(position, table.owners.length)] ?? {};
     // Every node would forward a conditional request to the first owner.
     const isConditional =
       "If-Match" in call.headers || "If-None-Match" in call.headers || call.query.includes("consistent=true");
-    const member = isConditional ? owners?.first : owners?.nearest;
+    const isGet = call.method === "GET" || call.method === "HEAD";
+    const turn = isGet && !isConditional ? countGet(table.gets, partitionOf(position, 65_536)) : 0;
+    const member = isConditional ? first : nearby[turn % nearby.length];
     if (member?.state === "unknown") void this.#probe(member, table.headers);
     if (
       member?.state !== "ready" ||
@@ -100,6 +113,7 @@ export class Router {
     )
       return undefined;
     member.inFlight += 1;
+    this.#failures = 0;
     return {
       endpoint: member.endpoint,
       headers: table.headers,
@@ -134,11 +148,25 @@ export class Router {
         body: undefined,
         timeoutMs: PROBE_MS,
         signal: undefined,
+        isBackground: true,
       });
-      if (status === 200) member.state = "ready";
-    } catch {
+      if (status !== 200) return this.#countFailure(`${member.endpoint} returned status ${status}`);
+      member.state = "ready";
+      this.#failures = 0;
+    } catch (error) {
       // It stays suspended.
+      if (!isAborted(error)) this.#countFailure((error as Error).message);
     }
+  }
+
+  #countFailure(reason: string): void {
+    if (++this.#failures < WARN_AFTER || this.#hasWarned) return;
+    this.#hasWarned = true;
+    process.emitWarning(
+      `DynamoKV: routing does not work, so calls take an extra hop (${reason}). Let this client reach the nodes' ` +
+        "own addresses, or switch routing off.",
+      { code: "DYNAMOKV_ROUTING" },
+    );
   }
 
   async #refresh(): Promise<void> {
@@ -149,9 +177,10 @@ export class Router {
       const savesHops = table.members.length > table.replicas;
       this.#table = savesHops ? this.#index(table) : undefined;
       if (!savesHops) delayMs = SLOW_REFRESH_MS;
-    } catch {
+    } catch (error) {
       // Calls work without a table. If the endpoints are really failing, the calls report that.
       this.#table = undefined;
+      if (!isAborted(error)) this.#countFailure(`no routing table: ${(error as Error).message}`);
     }
     this.#refreshAtMs = performance.now() + delayMs;
   }
@@ -172,18 +201,33 @@ export class Router {
       headers: { [CLUSTER_HEADER]: clusterId },
       expiresMs: performance.now() + MAX_TABLE_AGE_MS,
       members: byAddress,
+      gets: new Map(),
       owners: owners.map((indexes) => {
         const usable = indexes
           .map((i) => members[i]!)
           .filter((each) => each.reachable && each.address !== "");
-        const nearest = usable.find((each) => zones.has(each.zone)) ?? usable[0];
+        const inZone = usable.filter((each) => zones.has(each.zone));
         return {
           first: usable[0] && byAddress.get(usable[0].address),
-          nearest: nearest && byAddress.get(nearest.address),
+          nearby: (inZone.length > 0 ? inZone : usable).map((each) => byAddress.get(each.address)!),
         };
       }),
     };
   }
+}
+
+/** Returns 0 unless the key is hot, and then a number that rises with each get. */
+function countGet(gets: Map<number, number>, position: number): number {
+  if (gets.size >= MAX_COUNTED) gets.clear();
+  const count = (gets.get(position) ?? 0) + 1;
+  gets.set(position, count);
+  return Math.max(0, count - HOT_GETS);
+}
+
+/** Whether the client has been closed. */
+function isAborted(error: unknown): boolean {
+  if (error instanceof TransportError) return error.reason === "aborted";
+  return error instanceof DynamoError && error.code === "aborted";
 }
 
 /** A path segment can stand for any bytes, which `decodeURIComponent` would refuse. */

@@ -8,6 +8,9 @@ import (
 	"crypto/md5"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -24,6 +27,11 @@ const (
 	probeTimeout     = 2 * time.Second
 	// The members share this many attempts in flight equally, which bounds the client's connections.
 	maxRouted = 200
+	// A key is hot after this many gets. The counts start over with each table, and after maxCounted keys.
+	hotGets    = 8
+	maxCounted = 1024
+	// The application is warned once this many probes and fetches have failed, with no routed call between them.
+	warnAfter = 3
 )
 
 var pathOfKey = regexp.MustCompile(`^/v1/(?:kv|items)/([^/]+)/([^/]+)`)
@@ -56,8 +64,15 @@ type router struct {
 	refreshAt, expires time.Time
 	clusterID          string
 	members            map[string]*member // By address.
-	// For each partition, its first reachable owner, and the one for plain requests. Either may be nil.
-	first, nearest []*member
+	owners             []owners           // By partition.
+	gets               map[uint16]int     // The number of recent gets, by the top bits of the key's position.
+	failures           int
+	hasWarned          bool
+}
+
+type owners struct {
+	first  *member   // The first that is reachable, or nil.
+	nearby []*member // Those for plain requests.
 }
 
 // A route is where one attempt goes. It must be passed to finish.
@@ -101,7 +116,8 @@ func (r *router) route(call *call) *route {
 	}
 	bucket, _ := url.PathUnescape(names[1])
 	key, _ := url.PathUnescape(names[2])
-	position := md5.Sum(append(binary.AppendUvarint(nil, uint64(len(bucket))), bucket+key...))
+	hash := md5.Sum(append(binary.AppendUvarint(nil, uint64(len(bucket))), bucket+key...))
+	position := binary.BigEndian.Uint16(hash[:])
 
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
@@ -113,12 +129,7 @@ func (r *router) route(call *call) *route {
 	if now.After(r.expires) {
 		return nil
 	}
-	owners := r.nearest
-	// Every node would forward a conditional request to the first owner.
-	if call.header.Get("If-Match") != "" || call.header.Get("If-None-Match") == "*" || call.query.Get("consistent") == "true" {
-		owners = r.first
-	}
-	m := owners[int(binary.BigEndian.Uint16(position[:]))*len(owners)>>16]
+	m := r.choose(call, position)
 	if m != nil && m.state == unknown {
 		m.state = suspended
 		go r.probe(route{m, r.clusterID})
@@ -127,7 +138,26 @@ func (r *router) route(call *call) *route {
 		return nil
 	}
 	m.routed++
+	r.failures = 0
 	return &route{m, r.clusterID}
+}
+
+// choose needs the mutex. It returns nil if no owner is reachable.
+func (r *router) choose(call *call, position uint16) *member {
+	owners := r.owners[int(position)*len(r.owners)>>16]
+	// Every node would forward a conditional request to the first owner.
+	isConditional := call.header.Get("If-Match") != "" || call.header.Get("If-None-Match") == "*" || call.query.Get("consistent") == "true"
+	if isConditional || owners.first == nil {
+		return owners.first
+	}
+	if call.method != http.MethodGet && call.method != http.MethodHead {
+		return owners.nearby[0]
+	}
+	if len(r.gets) >= maxCounted {
+		clear(r.gets)
+	}
+	r.gets[position]++
+	return owners.nearby[max(0, r.gets[position]-hotGets)%len(owners.nearby)]
 }
 
 // finish ends an attempt, and reports whether its call should go on to the configured endpoints.
@@ -156,10 +186,25 @@ func (r *router) finish(to *route, err *Error, isAbandoned bool) bool {
 
 func (r *router) probe(to route) {
 	probe := &call{method: http.MethodHead, path: "/v1/time", accepts: isOK, clusterID: to.clusterID}
-	if _, err := r.client.exchange(r.ctx, probe, to.endpoint, probeTimeout); err == nil {
-		r.mutex.Lock()
-		defer r.mutex.Unlock()
-		to.state = ready
+	if _, err := r.client.exchange(r.ctx, probe, to.endpoint, probeTimeout); err != nil {
+		r.countFailure(err)
+		return
+	}
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	to.state, r.failures = ready, 0
+}
+
+func (r *router) countFailure(reason error) {
+	r.mutex.Lock()
+	r.failures++
+	warns := r.failures >= warnAfter && !r.hasWarned && r.ctx.Err() == nil
+	r.hasWarned = r.hasWarned || warns
+	r.mutex.Unlock()
+	// The application's log handler may block, or use the client.
+	if warns {
+		slog.Warn("DynamoKV: routing does not work, so calls take an extra hop. Let this client reach the nodes' own "+
+			"addresses, or switch routing off.", "reason", reason.Error())
 	}
 }
 
@@ -167,11 +212,16 @@ func (r *router) refresh() {
 	var table routingTable
 	// The lane of watches has no queue, so the fetch neither waits for other calls nor delays them.
 	response, err := r.client.send(r.ctx, &call{method: http.MethodGet, path: "/v1/ring", accepts: isOK, lane: watchLane})
-	isValid := err == nil && json.Unmarshal(response.body, &table) == nil && len(table.Owners) > 0
+	if err == nil && (json.Unmarshal(response.body, &table) != nil || len(table.Owners) == 0) {
+		err = errors.New("it is malformed")
+	}
+	if err != nil {
+		r.countFailure(fmt.Errorf("no routing table: %w", err))
+	}
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
 	switch {
-	case !isValid:
+	case err != nil:
 		// Calls work without a table. If the endpoints are really failing, the calls report that.
 		r.expires = time.Time{}
 	case len(table.Members) <= table.Replicas:
@@ -204,19 +254,23 @@ func (r *router) install(table routingTable) {
 		members[each.Address] = m
 		zones[each.Zone] = zones[each.Zone] || i >= 0
 	}
-	r.first, r.nearest = nil, nil
+	r.owners, r.gets = nil, map[uint16]int{}
 	for _, indexes := range table.Owners {
-		var first, nearby *member
+		var usable, inZone []*member
 		for _, i := range indexes {
-			if i < uint(len(table.Members)) && table.Members[i].Reachable {
-				m := members[table.Members[i].Address]
-				first = cmp.Or(first, m)
-				if zones[table.Members[i].Zone] {
-					nearby = cmp.Or(nearby, m)
-				}
+			if i >= uint(len(table.Members)) || !table.Members[i].Reachable || members[table.Members[i].Address] == nil {
+				continue
+			}
+			m := members[table.Members[i].Address]
+			usable = append(usable, m)
+			if zones[table.Members[i].Zone] {
+				inZone = append(inZone, m)
 			}
 		}
-		r.first, r.nearest = append(r.first, first), append(r.nearest, cmp.Or(nearby, first))
+		if inZone == nil {
+			inZone = usable
+		}
+		r.owners = append(r.owners, owners{first: cmp.Or(usable...), nearby: inZone})
 	}
 	r.members, r.clusterID, r.expires = members, table.ClusterID, time.Now().Add(maxTableAge)
 }

@@ -451,6 +451,7 @@ overload:
 #   proxy     the application passes the endpoint itself, and the binding has another one
 #   also      with `proxy`, a second endpoint, in which PORT is the port of the first
 #   password  the binding has a user and a password
+#   warnings  how often the client must say that routing does not work
 #
 # The fields of a step are:
 #
@@ -464,6 +465,7 @@ overload:
 #   settles        makes calls until 64 in a row reach only this server
 #   times          instead, makes that many calls (default: 1), one after the other or `atOnce`
 #   to             the servers that each of them must reach, in order. `attempt` is the number of the last request.
+#   hotKey         the calls have the same key, and must begin at this many servers
 #   endpointFails  the endpoint sheds this many requests of each call
 #   atMostRouted, atMostConnections  bound the calls that begin at a member, and the connections that one has had at once
 
@@ -476,6 +478,21 @@ routing:
       - { call: delete, times: 20, to: [owner in the zone] }
       - { call: consistent get, settles: first owner }
       - { call: conditional put, times: 20, to: [first owner] }
+
+  - name: a hot key's gets use all of its owners, but its writes and consistent gets do not
+    warnings: 0
+    steps:
+      - { call: get, settles: first owner }
+      - { call: get, times: 8, hotKey: 1, to: [first owner] }
+      - { call: get, times: 60, hotKey: 3 }
+      - { call: put, times: 30, hotKey: 1, to: [first owner] }
+      - { call: consistent get, times: 30, hotKey: 1, to: [first owner] }
+
+  - name: they stay in the zone
+    zone: zone-1
+    steps:
+      - { call: get, settles: owner in the zone }
+      - { call: get, times: 60, hotKey: 1, to: [owner in the zone] }
 
   - name: without an owner in the zone, it goes to the first one that is reachable
     zone: elsewhere
@@ -515,15 +532,18 @@ routing:
     steps: [{ gathers: 65, call: get, times: 64, atOnce: true, to: [endpoint] }]
 
   - name: a table that is refused fails no call
+    warnings: 1
     steps: [{ table: refused }, { waitMs: 300, times: 100, to: [endpoint] }]
 
   - name: nor does one that is malformed
     steps: [{ table: { owners: [[99, 98]] } }, { waitMs: 300, times: 100, to: [endpoint] }]
 
   - name: nor one whose addresses do not resolve
+    warnings: 1
     steps: [{ table: unknown hosts }, { waitMs: 300, times: 100, to: [endpoint] }]
 
   - name: no call waits for members that have never responded
+    warnings: 1
     steps: [{ members: silence }, { waitMs: 300, times: 100, to: [endpoint] }]
 
   - name: if all members fall silent, one call waits

@@ -18,6 +18,7 @@ import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-h
 import { SingleNode } from "../support/real/single-node.ts";
 import { eventually, until } from "../support/until.ts";
 import { type Command, Driver, DRIVERS, type Reply } from "../support/clients/driver.ts";
+import { describeHotKey } from "./hot-key.ts";
 
 /**
  * What the contract's cases cannot show: leases, watches, listings, bindings, TLS and pools. Some tests run only for Go
@@ -533,3 +534,5 @@ describe("the clients on real nodes, with a binding and TLS", () => {
     });
   });
 });
+
+describeHotKey(LANGUAGES);

@@ -30,6 +30,7 @@ export interface RoutingCase {
   readonly also?: string;
   readonly password?: boolean;
   readonly timeoutMs?: number;
+  readonly warnings?: number;
   readonly steps: readonly Step[];
 }
 
@@ -47,6 +48,7 @@ interface Step {
   readonly table?: Partial<RoutingTable> | "refused" | "first owners down" | "unknown hosts";
   readonly timesOut?: boolean;
   readonly gathers?: number;
+  readonly hotKey?: number;
   readonly waitMs?: number;
 }
 
@@ -108,8 +110,9 @@ export async function runRoutingCase(commandLine: string, testCase: RoutingCase)
   let keys = 0;
 
   /** Makes a call that must succeed. */
-  async function call({ call: kind = "put" }: Step): Promise<{ name: string; received: Received[] }> {
-    const name = `é/a+b %41 ${keys++}`;
+  async function call({ call: kind = "put", hotKey }: Step): Promise<{ name: string; received: Received[] }> {
+    const name = `é/a+b %41 ${hotKey === undefined ? keys++ : keys}`;
+    cluster.received.delete(name);
     const { error } = await driver.run({ ...client, ...CALLS[kind], bucket: BUCKET, key: name });
     expect(error?.message, `${kind} of ${name}`).to.equal(undefined);
     return { name, received: cluster.received.get(name)! };
@@ -144,6 +147,11 @@ export async function runRoutingCase(commandLine: string, testCase: RoutingCase)
         expect(Number(received.at(-1)!.headers["x-dynamo-attempt"] ?? 1)).to.equal(attempt);
       expect(new Set(received.map(({ headers }) => headers["x-dynamo-request-id"])).size, "IDs").to.equal(1);
     }
+    if (step.hotKey !== undefined) {
+      const servers = calls.map(({ received }) => received[0]!.server);
+      expect(new Set(servers).size, "owners of the hot key").to.equal(step.hotKey);
+      keys += 1;
+    }
     const routed = calls.filter(({ received }) => received[0]!.server !== ENDPOINT);
     expect(routed.length, "routed calls").to.be.at.most(step.atMostRouted ?? Infinity);
     expect(cluster.mostConnections, "connections to a member").to.be.at.most(
@@ -153,6 +161,14 @@ export async function runRoutingCase(commandLine: string, testCase: RoutingCase)
 
   try {
     for (const step of testCase.steps) await runStep(step);
+    if (testCase.warnings !== undefined) {
+      const warnings = (): number => driver.log.split("routing does not work").length - 1;
+      await until("the client has warned", async () => {
+        await call({});
+        return warnings() >= testCase.warnings!;
+      });
+      expect(warnings(), "warnings").to.equal(testCase.warnings);
+    }
     for (const { server, headers } of [...cluster.received.values()].flat())
       expect("x-dynamo-cluster" in headers, "only routed requests name a cluster").to.equal(
         server !== ENDPOINT,

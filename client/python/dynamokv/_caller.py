@@ -195,7 +195,7 @@ class Caller:
         # Watches and leases, which have the other budget, are not routed.
         router = self._router if budget is self.budget else None
         while True:
-            route = router.route(call.path, call.query, call.headers) if router else None
+            route = router.route(call.method, call.path, call.query, call.headers) if router else None
             router = None  # only the first attempt is routed
             endpoint = route.endpoint if route else self._pool.pick(call.preferred, tried)
             is_sent = False

@@ -7,7 +7,9 @@ no lock, which a fork could leave held. A race between threads costs at most a h
 from __future__ import annotations
 
 import hashlib
+import itertools
 import json
+import logging
 import os
 import re
 import time
@@ -25,6 +27,9 @@ _SLOW_REFRESH_S = 60  # for a cluster in which every node owns every key
 _MAX_TABLE_AGE_S = 10
 _PROBE_S = 2
 _MAX_ROUTED = 200  # the members share this many attempts in flight equally, which bounds the client's connections
+_HOT_GETS = 8  # A key is hot after this many gets. The counts start over with each table, and after _MAX_COUNTED keys.
+_MAX_COUNTED = 1024
+_WARN_AFTER = 3  # The application is warned once this many probes and fetches have failed, with no routed call between them.
 _KEY_PATH = re.compile(r"/v1/(?:kv|items)/([^/]+)/([^/]+)")
 
 
@@ -42,8 +47,17 @@ class _Table:
     expires_at: float
     pid: int
     members: Mapping[str, _Member]
-    owners: Sequence[tuple[_Member | None, _Member | None]]
-    """For each partition, its first reachable owner, and the one for plain requests."""
+    owners: Sequence[tuple[_Member | None, Sequence[_Member]]]
+    """For each partition, its first reachable owner, and those for plain requests."""
+    gets: dict[int, int] = field(default_factory=dict)
+    """The number of recent gets, by the key's position."""
+
+    def count_get(self, position: int) -> int:
+        """Returns 0 unless the key is hot, and then a number that rises with each get."""
+        if len(self.gets) >= _MAX_COUNTED:
+            self.gets.clear()
+        count = self.gets[position] = self.gets.get(position, 0) + 1
+        return max(0, count - _HOT_GETS)
 
 
 class Route:
@@ -87,8 +101,10 @@ class Router:
         self._scheme = "https" if any(each.url.scheme == "https" for each in endpoints) else "http"
         self._table: _Table | None = None
         self._refresh_at = 0.0
+        self._failures = 0
+        self._warnings = itertools.count()  # Only one thread can draw its 0.
 
-    def route(self, path: str, query: Mapping[str, object], headers: Mapping[str, str]) -> Route | None:
+    def route(self, method: str, path: str, query: Mapping[str, object], headers: Mapping[str, str]) -> Route | None:
         """Returns None if the call should start at the configured endpoints."""
         if (names := _KEY_PATH.match(path)) is None:
             return None
@@ -98,9 +114,11 @@ class Router:
         table = self._table
         if table is None or time.monotonic() >= table.expires_at:
             return None
-        first, nearest = table.owners[_position(*map(unquote_to_bytes, names.groups())) * len(table.owners) >> 16]
+        position = _position(*map(unquote_to_bytes, names.groups()))
+        member, nearby = table.owners[position * len(table.owners) >> 16]
         # Every node would forward a conditional request to the first owner.
-        member = first if "If-Match" in headers or "If-None-Match" in headers or query.get("consistent") else nearest
+        if nearby and not ("If-Match" in headers or "If-None-Match" in headers or query.get("consistent")):
+            member = nearby[table.count_get(position) % len(nearby) if method in ("GET", "HEAD") else 0]
         if member is not None and member.state == "unknown":
             member.state = "suspended"
             try_spawn(self._runtime, self._probe(member, table.headers))
@@ -108,6 +126,7 @@ class Router:
             return None
         member.in_flight.add(route := Route(table, member))
         if len(member.in_flight) <= max(1, _MAX_ROUTED // len(table.members)):
+            self._failures = 0
             return route
         route.release()
         return None
@@ -115,11 +134,21 @@ class Router:
     async def _probe(self, member: _Member, headers: Mapping[str, str]) -> None:
         request = Request(member.endpoint.url, "HEAD", "/v1/time", {**self._headers(), **headers}, None, _PROBE_S, Stop())
         try:
-            if (await self._runtime.send(request)).status == 200:
-                member.endpoint.mark_responsive()
-                member.state = "ready"
-        except DynamoError:
-            pass  # It stays suspended.
+            if (status := (await self._runtime.send(request)).status) != 200:
+                raise DynamoError(f"{member.endpoint.url.geturl()} returned status {status}", "invalid_response")
+            member.endpoint.mark_responsive()
+            member.state, self._failures = "ready", 0
+        except DynamoError as error:
+            self._count_failure("probe", error)  # It stays suspended.
+
+    def _count_failure(self, subject: str, error: Exception) -> None:
+        if isinstance(error, DynamoError) and error.code == "aborted":
+            return
+        self._failures += 1
+        if self._failures >= _WARN_AFTER and next(self._warnings) == 0:
+            logging.getLogger("dynamokv").warning(
+                "DynamoKV: routing does not work, so calls take an extra hop (%s: %s). Let this client reach the nodes' own "
+                "addresses, or switch routing off.", subject, error)
 
     async def _refresh(self) -> None:
         try:
@@ -128,8 +157,9 @@ class Router:
                 self._table = self._index(table)
                 return
             self._refresh_at = time.monotonic() + _SLOW_REFRESH_S
-        except (DynamoError, ValueError, LookupError, TypeError):
-            pass  # Calls work without a table. If the endpoints are really failing, the calls report that.
+        except (DynamoError, ValueError, LookupError, TypeError) as error:
+            # Calls work without a table. If the endpoints are really failing, the calls report that.
+            self._count_failure("no routing table", error)
         self._table = None
 
     def _index(self, table: Any) -> _Table:
@@ -144,10 +174,10 @@ class Router:
                 members[address].state = "unknown"
         zones = {table["zone"], *(each["zone"] for each in table["members"] if each["address"] in hosts)}
 
-        def choose(indexes: Sequence[int]) -> tuple[_Member | None, _Member | None]:
+        def choose(indexes: Sequence[int]) -> tuple[_Member | None, Sequence[_Member]]:
             usable = [each for i in indexes if (each := table["members"][i])["reachable"] and each["address"]]
             nearby = [each for each in usable if each["zone"] in zones] or usable
-            return (members[usable[0]["address"]], members[nearby[0]["address"]]) if usable else (None, None)
+            return members[usable[0]["address"]] if usable else None, [members[each["address"]] for each in nearby]
 
         return _Table({"X-Dynamo-Cluster": str(table["clusterId"])}, time.monotonic() + _MAX_TABLE_AGE_S, os.getpid(),
                       members, [choose(indexes) for indexes in table["owners"]])

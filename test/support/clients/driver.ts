@@ -107,7 +107,9 @@ export const DRIVERS = {
 } as const;
 
 export class Driver {
-  readonly #process: ChildProcessByStdio<Writable, Readable, null>;
+  /** What the driver has written to its standard error, which is also passed on. */
+  log = "";
+  readonly #process: ChildProcessByStdio<Writable, Readable, Readable>;
   readonly #pending = new Map<number, { resolve(reply: Reply): void; reject(error: Error): void }>();
   #exit: Error | undefined;
   #nextId = 0;
@@ -116,7 +118,11 @@ export class Driver {
     this.#process = spawn("bash", ["-c", `exec ${commandLine}`], {
       cwd: ROOT,
       env,
-      stdio: ["pipe", "pipe", "inherit"],
+      stdio: ["pipe", "pipe", "pipe"],
+    });
+    this.#process.stderr.setEncoding("utf8").on("data", (text: string) => {
+      this.log += text;
+      process.stderr.write(text);
     });
     // A write to a driver that has exited is reported below.
     this.#process.stdin.on("error", () => undefined);

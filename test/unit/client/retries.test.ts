@@ -193,7 +193,8 @@ describe("DynamoClient: retries", () => {
     }));
     const table = { clusterId: "c", replicas: 1, zone: "zone-1", members, owners: [[0, 1]] };
     const client = connect({ routing: true }, first.endpoint, second.endpoint);
-    while (!first.requests.some(({ headers }) => "x-dynamo-cluster" in headers)) await client.get("b", "k");
+    for (let i = 0; !first.requests.some(({ headers }) => "x-dynamo-cluster" in headers); i++)
+      await client.get("b", `k${i}`);
     for (let i = 0; i < 2; i++) expect((await client.get("b", "k")).text()).to.equal("first");
   });
 });

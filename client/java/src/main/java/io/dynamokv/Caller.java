@@ -72,16 +72,16 @@ final class Caller {
     return execute(call);
   }
 
-  private boolean probe(Router.Route route) {
+  private String probe(Router.Route route) {
     var call = new Call<>("HEAD", "/v1/time", Map.of(), Headers.of(), null, reply -> reply.status() == 200);
     // An attempt gets half of this.
     call.timeoutMs = 2 * PROBE_MS;
     var run = new Run<>(call);
     run.route = route;
     try {
-      return run.attempt(call, route.endpoint());
+      return run.attempt(call, route.endpoint()) ? null : route.endpoint() + " is not a node";
     } catch (Failure failure) {
-      return false;
+      return failure.getMessage();
     }
   }
 
@@ -112,6 +112,7 @@ final class Caller {
   }
 
   void close() {
+    if (router != null) router.close();
     isClosed = true;
     connections.closeAllIdle();
   }

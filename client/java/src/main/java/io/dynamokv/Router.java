@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.ISO_8859_1;
 
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
+import java.lang.System.Logger.Level;
 import java.net.URLDecoder;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
@@ -14,7 +15,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.function.Predicate;
+import java.util.function.Function;
 import java.util.function.Supplier;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
@@ -31,6 +32,11 @@ final class Router {
   private static final long MAX_TABLE_AGE_MS = 10_000;
   /** The members share this many attempts in flight equally, which bounds the client's connections. */
   private static final int MAX_ROUTED = 200;
+  /** A key is hot after this many gets. The counts start over with each table, and after MAX_COUNTED keys. */
+  private static final int HOT_GETS = 8;
+  private static final int MAX_COUNTED = 1_024;
+  /** The application is warned once this many probes and fetches have failed, with no routed call between them. */
+  private static final int WARN_AFTER = 3;
   private static final Pattern KEY_PATH = Pattern.compile("/v1/(?:kv|items)/([^/?]+)/([^/?]+)");
 
   /** A suspended member is being probed, or has failed. The next table makes it unknown again. */
@@ -44,14 +50,14 @@ final class Router {
   /** Where one attempt goes. */
   record Route(String endpoint, String clusterId, Member member) {}
 
-  /** A partition's first reachable owner, and the one for plain requests. Both are null if there is none. */
-  private record Owners(Route first, Route nearest) {}
+  /** A partition's first reachable owner, or null if there is none, and those for plain requests. */
+  private record Owners(Route first, List<Route> nearby) {}
 
   private final List<String> endpoints;
   /** That of the members. */
   private final String scheme;
   private final Supplier<JsonObject> load;
-  private final Predicate<Route> probe;
+  private final Function<Route, String> probe;
   private final MessageDigest md5;
   /** By endpoint. */
   private Map<String, Member> members = Map.of();
@@ -59,6 +65,10 @@ final class Router {
   private List<Owners> owners = List.of();
   private long expiresMs;
   private long refreshAtMs = Long.MIN_VALUE;
+  /** The number of recent gets, by the key's position. */
+  private final Map<Integer, Integer> gets = new HashMap<>();
+  private int failures;
+  private boolean hasWarned;
 
   /**
    * Returns null if an endpoint has a path, and so is a proxy's, or if FIPS mode forbids MD5. It also does if a
@@ -66,9 +76,10 @@ final class Router {
    *
    * @param endpoints the configured ones
    * @param load fetches the table from them
-   * @param probe tells whether a member accepts a trivial request
+   * @param probe returns why a member has not accepted a trivial request, or null if it has
    */
-  static Router create(List<String> endpoints, boolean hasPassword, Supplier<JsonObject> load, Predicate<Route> probe) {
+  static Router create(
+      List<String> endpoints, boolean hasPassword, Supplier<JsonObject> load, Function<Route, String> probe) {
     if (endpoints.stream().anyMatch(url -> !HttpUrl.get(url).encodedPath().equals("/"))) return null;
     boolean isTls = endpoints.stream().anyMatch(url -> HttpUrl.get(url).isHttps());
     if (hasPassword && !isTls) return null;
@@ -80,7 +91,7 @@ final class Router {
   }
 
   private Router(
-      List<String> endpoints, String scheme, Supplier<JsonObject> load, Predicate<Route> probe, MessageDigest md5) {
+      List<String> endpoints, String scheme, Supplier<JsonObject> load, Function<Route, String> probe, MessageDigest md5) {
     this.endpoints = endpoints;
     this.scheme = scheme;
     this.load = load;
@@ -97,22 +108,38 @@ final class Router {
       inBackground(this::refresh);
     }
     if (owners.isEmpty() || monotonicMs() >= expiresMs) return null;
-    Owners ofKey = owners.get(position(decode(names.group(1)), decode(names.group(2))) * owners.size() >> 16);
+    int position = position(decode(names.group(1)), decode(names.group(2)));
+    Owners ofKey = owners.get(position * owners.size() >> 16);
+    if (ofKey.first == null) return null;
     // Every node would forward a conditional request to the first owner.
     boolean isConditional = call.headers.get("If-Match") != null || "*".equals(call.headers.get("If-None-Match"))
         || call.target.contains("consistent=true&");
-    Route route = isConditional ? ofKey.first : ofKey.nearest;
-    if (route == null) return null;
+    boolean isGet = call.method.equals("GET") || call.method.equals("HEAD");
+    Route route = isConditional ? ofKey.first : ofKey.nearby.get(isGet ? countGet(position) % ofKey.nearby.size() : 0);
     Member member = route.member;
     if (member.state == State.UNKNOWN) {
       member.state = State.SUSPENDED;
       inBackground(() -> {
-        if (probe.test(route)) markReady(member);
+        String failure = probe.apply(route);
+        if (failure == null) markReady(member);
+        else countFailure(failure);
       });
     }
     if (member.state != State.READY || member.inFlight >= Math.max(1, MAX_ROUTED / members.size())) return null;
     member.inFlight++;
+    failures = 0;
     return route;
+  }
+
+  /** Returns 0 unless the key is hot, and then a number that rises with each get. */
+  private int countGet(int position) {
+    if (gets.size() >= MAX_COUNTED) gets.clear();
+    return Math.max(0, gets.merge(position, 1, Integer::sum) - HOT_GETS);
+  }
+
+  /** Ends the warnings, because closing the client makes probes and fetches fail. */
+  synchronized void close() {
+    hasWarned = true;
   }
 
   /** Call this when the attempt has ended, in whatever way. */
@@ -134,6 +161,16 @@ final class Router {
 
   private synchronized void markReady(Member member) {
     member.state = State.READY;
+    failures = 0;
+  }
+
+  private void countFailure(String reason) {
+    synchronized (this) {
+      if (++failures < WARN_AFTER || hasWarned) return;
+      hasWarned = true;
+    }
+    System.getLogger(Router.class.getName()).log(Level.WARNING, "DynamoKV: routing does not work, so calls take an"
+        + " extra hop (" + reason + "). Let this client reach the nodes' own addresses, or switch routing off.");
   }
 
   private void refresh() {
@@ -144,6 +181,7 @@ final class Router {
       synchronized (this) {
         owners = List.of();
       }
+      countFailure("no routing table: " + failedOrMalformed.getMessage());
     }
   }
 
@@ -172,11 +210,11 @@ final class Router {
       List<Integer> usable = indexes.getAsJsonArray().asList().stream()
           .map(JsonElement::getAsInt).filter(i -> routes.get(i) != null).toList();
       Route first = usable.isEmpty() ? null : routes.get(usable.get(0));
-      Route nearest = usable.stream()
-          .filter(i -> zones.contains(listed.get(i).get("zone"))).findFirst().map(routes::get).orElse(first);
-      partitions.add(new Owners(first, nearest));
+      List<Integer> inZone = usable.stream().filter(i -> zones.contains(listed.get(i).get("zone"))).toList();
+      partitions.add(new Owners(first, (inZone.isEmpty() ? usable : inZone).stream().map(routes::get).toList()));
     }
     members = current;
+    gets.clear();
     owners = partitions;
     expiresMs = monotonicMs() + MAX_TABLE_AGE_MS;
   }
