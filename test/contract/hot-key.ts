@@ -1,8 +1,11 @@
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Driver, DRIVERS } from "../support/clients/driver.ts";
 import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
 const GETS = 300;
+/** After this time, a node no longer serves the metrics of the last scrape. */
+const METRICS_CACHE_MS = 1_100;
 
 /** Declares a test for each of the languages. */
 export function describeHotKey(languages: readonly (keyof typeof DRIVERS)[]): void {
@@ -12,14 +15,16 @@ export function describeHotKey(languages: readonly (keyof typeof DRIVERS)[]): vo
     before(async () => expectCode(await harness.up("--nodes", "5"), 0));
     after(() => harness.remove());
 
-    const countGets = (): Promise<number[]> =>
-      Promise.all(
+    const countGets = async (): Promise<number[]> => {
+      await sleep(METRICS_CACHE_MS);
+      return Promise.all(
         nodes.map(async ({ admin }) => {
           const text = await (await fetch(`http://${admin}/metrics`)).text();
           const samples = text.matchAll(/^dynamokv_http_requests_total\{.*method="GET".*\} (\d+)/gm);
           return [...samples].reduce((sum, [, count]) => sum + Number(count), 0);
         }),
       );
+    };
 
     for (const language of languages)
       it(`no node serves more than half of its gets: ${language}`, async () => {
