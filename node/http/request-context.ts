@@ -1,4 +1,5 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
+import type { Socket } from "node:net";
 import type { RequestError } from "../core/coordinator/types.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { type Admission, isRejection, type ShedReason } from "../core/requests/admission.ts";
@@ -41,6 +42,8 @@ export interface RequestContextDeps {
   readonly observer: HttpObserver;
   /** Whether the response to this request must close its connection, so that the client may move to another node. */
   readonly mustCloseConnection: (request: KvRequest, isNodeError: boolean) => boolean;
+  /** See `ConnectionManager.flushed`. */
+  readonly onFlushed: (socket: Socket, bytes: number) => void;
 }
 
 const MAX_SINGLE_WRITE_BYTES = 16 * 1024;
@@ -72,6 +75,7 @@ export class RequestContext {
   #isSettled = false;
   #isError = false;
   #isNodeError = false;
+  #responseBytes = 0;
 
   constructor(request: KvRequest, response: KvResponse, deps: RequestContextDeps) {
     this.request = request;
@@ -172,6 +176,7 @@ export class RequestContext {
    */
   end(status: number, headers: string[], body?: Uint8Array | string): void {
     this.#writeHead(status, headers);
+    this.#responseBytes = body?.length ?? 0;
     // Node.js sends a string body in the same write as the headers, whereas a Buffer takes a second write.
     // That would make the request 10 to 33 % more expensive (measured on plain node:http with 1 KiB values).
     if (body instanceof Uint8Array && body.length <= MAX_SINGLE_WRITE_BYTES) {
@@ -197,6 +202,7 @@ export class RequestContext {
     const response = this.#response;
     const write = (): void => {
       for (let next = chunks.next(); next.done !== true; next = chunks.next()) {
+        this.#responseBytes += next.value.length;
         if (response.write(next.value)) continue;
         // Yield to the event loop, because "drain" can fire within the same iteration if the client reads fast.
         response.once("drain", () => setImmediate(write));
@@ -266,6 +272,7 @@ export class RequestContext {
     const response = this.#response;
     const free = (): void => {
       for (const reservation of this.#reservations) reservation.release();
+      this.#deps.onFlushed(socket, this.#responseBytes);
     };
     // An error response refers to none of the counted bytes.
     if (this.#isError || socket.destroyed || (response.writableEnded && response.writableLength === 0)) {

@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Principal } from "../core/auth/acl.ts";
 import { type ChangeFeed, hasNews } from "../core/coordinator/changes/feed.ts";
 import type { Snapshot, Watches } from "../core/coordinator/watches.ts";
@@ -6,6 +7,7 @@ import type { Executor } from "../core/requests/executor.ts";
 import type { Caller, Request } from "../core/requests/operations.ts";
 import { MIN_QUEUED_BYTES } from "../core/scheduling.ts";
 import { toClientName } from "../core/version/item-name.ts";
+import { LARGE_RESPONSE_BYTES } from "../server/socket-buffers.ts";
 import { longSteps } from "../server/steps.ts";
 import { authorize } from "./auth.ts";
 import type { HttpCaller, KvRequest, RequestContext } from "./request-context.ts";
@@ -43,6 +45,8 @@ interface WatchHandlerDeps {
  * limit. The rest remains for other users and for ordinary requests.
  */
 const [MAX_SHARE, MAX_USER_SHARE] = [3 / 4, 1 / 2];
+/** How long a large response waits for memory. */
+const MEMORY_WAIT = { maxMs: 10_000, pollMs: 20 };
 
 /**
  * Serves the requests of the client port that wait for a change: watches, and pages of a change feed. A waiting
@@ -66,7 +70,7 @@ export class WatchHandler {
    */
   async serve(ctx: RequestContext, request: Read, caller: HttpCaller, waitMs: number): Promise<void> {
     const { principal, reservation } = caller;
-    const { watches, authenticate } = this.#deps;
+    const { watches, admission, authenticate } = this.#deps;
     const { headers, url = "" } = ctx.request;
     const watched = await this.#wait(ctx, principal.name, {
       start: () =>
@@ -80,18 +84,25 @@ export class WatchHandler {
         }),
       hasNews: ({ kind }) => kind !== "unchanged",
     });
-    // One write can end thousands of watches, so even their small responses are long work together.
     const bytes = watched.kind === "unchanged" ? 0 : watched.result.bytes;
-    await longSteps.run(Math.max(bytes, MIN_QUEUED_BYTES), () => {
+    const untilMs = performance.now() + MEMORY_WAIT.maxMs;
+    const trySend = (): boolean => {
       if (ctx.request.socket.destroyed) throw new RequestAborted();
+      // Together, the responses may be far larger than the budget, so each waits until earlier ones have been read.
+      const mayWait = bytes >= LARGE_RESPONSE_BYTES && !this.#isStopped && performance.now() < untilMs;
+      if (mayWait && admission.isUnderPressure) return false;
       // The password or the permission may have been revoked during the wait.
       authorize(authenticate(ctx.request), "read", toClientName(request).bucket);
-      if (watched.kind === "unchanged") return sendNotModified(ctx, watched.tag);
       // The read was shared, but each response may buffer its own encoding of the values.
       reservation.grow(bytes);
       if (bytes > 0 && reservation.isExceeded) throw ctx.shed("inflight_bytes");
-      watched.result.send(ctx);
-    });
+      if (watched.kind === "unchanged") sendNotModified(ctx, watched.tag);
+      else watched.result.send(ctx);
+      return true;
+    };
+    // One write can end thousands of watches, so even their small responses are long work together.
+    while (!(await longSteps.run(Math.max(bytes, MIN_QUEUED_BYTES), trySend)))
+      await sleep(MEMORY_WAIT.pollMs);
   }
 
   /** Like `serve`, for a page of a change feed. */

@@ -116,6 +116,7 @@ async function serve(
     maxValueBytes: 1024 * 1024,
     nowMs: () => node.clusterClock.nowMs(),
     mustCloseConnection: () => false,
+    onFlushed: () => undefined,
   };
   const handle = isBatchRequest(request) ? handleBatch : handleKv;
   await handle(new RequestContext(request, response, deps), ANONYMOUS, deps);
