@@ -31,6 +31,8 @@ export interface Load {
   readonly connections?: number;
   readonly "close-after"?: "connect" | "request" | "response";
   readonly resets?: boolean;
+  readonly connect?: boolean;
+  readonly queue?: number;
   readonly "speculative-retry"?: string;
 }
 
@@ -45,6 +47,8 @@ export interface SentRequest {
   readonly outcome: "succeeded" | "siblings" | "rejected" | "failed";
   /** Why it was rejected or failed, such as "timeout", "not found" or "HTTP 503". */
   readonly failure?: string;
+  /** The index of its endpoint, unless that is 0. */
+  readonly client?: number;
 }
 
 /** The smallest time that at least `percent` % of the requests did not exceed, or NaN if there are none. */

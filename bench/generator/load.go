@@ -43,6 +43,8 @@ type request struct {
 	Outcome string `json:"outcome"`
 	// Why it was rejected or failed.
 	Failure string `json:"failure,omitempty"`
+	// The index of its endpoint.
+	Client int `json:"client,omitempty"`
 }
 
 type operation func(context.Context, store) error
@@ -65,9 +67,9 @@ func (l *load) fill() {
 			log.Printf("%d of %d keys", min(l.lastKey.Load(), l.keys), l.keys)
 		}
 	}()
-	l.onEachConnection(func(s store) {
+	l.onEachConnection(func(i int) {
 		for n := l.lastKey.Add(1); n <= l.keys; n = l.lastKey.Add(1) {
-			if err := l.putWithRetries(s, l.key(n)); err != nil {
+			if err := l.putWithRetries(l.stores[i], l.key(n)); err != nil {
 				log.Fatalf("cannot write %s: %v", l.key(n), err)
 			}
 		}
@@ -91,11 +93,12 @@ func (l *load) putWithRetries(s store, key string) error {
 func (l *load) begin() {
 	// Some clients connect on their first request, which should not count as latency. The key need not exist.
 	for _, s := range l.stores {
-		if _, isRaw := s.(rawNode); isRaw {
-			break // Its connections are what is being measured.
-		}
 		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-		s.get(ctx, l.key(1))
+		if raw, isRaw := s.(rawNode); !isRaw {
+			s.get(ctx, l.key(1))
+		} else if *connect {
+			raw.fillPool(ctx, l.key(1))
+		}
 		cancel()
 	}
 	l.requests = []request{}
@@ -110,9 +113,9 @@ func (l *load) closedLoop(send operation, duration time.Duration, requests int64
 		log.Fatal("a closed loop needs -requests or -seconds")
 	}
 	var sent atomic.Int64
-	l.onEachConnection(func(s store) {
+	l.onEachConnection(func(i int) {
 		for (requests == 0 || sent.Add(1) <= requests) && (duration == 0 || time.Since(l.start) < duration) {
-			l.record(send, s, time.Now(), 0)
+			l.record(send, i, time.Now(), 0)
 		}
 	})
 }
@@ -129,44 +132,48 @@ func (l *load) openLoop(send operation, step time.Duration, rates []float64) {
 		}()
 	}
 	var inFlight sync.WaitGroup
-	// In a connection storm, a goroutine for each request that waits for a connection would cost too much.
-	var queues []chan func()
+	// A raw client has a worker for each connection. A request that does not fit into their queue fails at once.
+	var workers []chan func()
 	if _, isRaw := l.stores[0].(rawNode); isRaw {
 		for range l.stores {
-			queues = append(queues, startWorkers(l.connections, &inFlight))
+			workers = append(workers, startWorkers(l.connections, &inFlight))
 		}
 	}
 	for n, elapsed := 0, time.Duration(0); int(elapsed/step) < len(rates) && !isStopped.Load(); n++ {
 		due := l.start.Add(elapsed)
 		if *deadline == 0 {
 			sleepUntil(due)
-		} else {
+		} else if wait := time.Until(due); wait > 0 {
 			// An overload needs no such precision, and the generator has only one core.
-			time.Sleep(time.Until(due))
+			time.Sleep(max(wait, time.Millisecond))
 		}
-		if i, lag := n%len(l.stores), time.Since(due); queues != nil {
-			queues[i] <- func() { l.record(send, l.stores[i], due, lag) }
+		if i, lag := n%len(l.stores), time.Since(due); workers == nil {
+			inFlight.Go(func() { l.record(send, i, due, time.Since(due)) })
 		} else {
-			inFlight.Go(func() { l.record(send, l.stores[i], due, time.Since(due)) })
+			select {
+			case workers[i] <- func() { l.record(send, i, due, lag) }:
+			default:
+				l.add(i, due, lag, errNoConnection)
+			}
 		}
 		elapsed += time.Duration(rand.ExpFloat64() / rates[elapsed/step] * float64(time.Second))
 	}
-	for _, queue := range queues {
-		close(queue)
+	for _, work := range workers {
+		close(work)
 	}
 	inFlight.Wait()
 }
 
 func startWorkers(count int, workers *sync.WaitGroup) chan func() {
-	queue := make(chan func(), 1<<17)
+	work := make(chan func(), *queue)
 	for range count {
 		workers.Go(func() {
-			for work := range queue {
-				work()
+			for send := range work {
+				send()
 			}
 		})
 	}
-	return queue
+	return work
 }
 
 // time.Sleep can be a millisecond late, which is more than a get takes.
@@ -179,12 +186,18 @@ func sleepUntil(due time.Time) {
 	}
 }
 
-func (l *load) record(send operation, s store, due time.Time, lag time.Duration) {
+func (l *load) record(send operation, i int, due time.Time, lag time.Duration) {
 	ctx, cancel := context.WithDeadline(context.Background(), due.Add(cmp.Or(*deadline, requestTimeout)))
 	defer cancel()
-	err := send(ctx, s)
-	done := request{due.UnixMilli(), due.Sub(l.start).Microseconds(), lag.Microseconds(), time.Since(due).Microseconds(), "succeeded", ""}
-	if errors.Is(err, errRejected) {
+	l.add(i, due, lag, send(ctx, l.stores[i]))
+}
+
+func (l *load) add(i int, due time.Time, lag time.Duration, err error) {
+	done := request{due.UnixMilli(), due.Sub(l.start).Microseconds(), lag.Microseconds(), time.Since(due).Microseconds(), "succeeded", "", i}
+	if err == errNoConnection {
+		// In a flood, this is most requests, so it must be cheap.
+		done.Outcome = "failed"
+	} else if errors.Is(err, errRejected) {
 		done.Outcome, done.Failure = "rejected", kindOfFailure(err)
 	} else if err == errSiblings {
 		done.Outcome = "siblings"
@@ -230,10 +243,10 @@ func (l *load) key(n int64) string {
 }
 
 // Spreads the connections evenly over the nodes, and returns when all have finished.
-func (l *load) onEachConnection(work func(store)) {
+func (l *load) onEachConnection(work func(int)) {
 	var workers sync.WaitGroup
 	for i := range l.connections {
-		workers.Go(func() { work(l.stores[i%len(l.stores)]) })
+		workers.Go(func() { work(i % len(l.stores)) })
 	}
 	workers.Wait()
 }

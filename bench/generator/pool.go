@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -25,7 +26,8 @@ type pool struct {
 
 type connection struct {
 	net.Conn
-	buffers *bufio.ReadWriter
+	buffers    *bufio.ReadWriter
+	isLoggedIn bool
 }
 
 func newPool(endpoint string, connections int, isTLS bool) *pool {
@@ -60,8 +62,12 @@ func (p *pool) use(ctx context.Context, exchange func(*connection) (isReusable b
 	return err
 }
 
-// The generator has no time to verify certificates.
-var tlsConfig = &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}}
+// Half of the connections offer the usual groups with ML-KEM, and half those without it. The generator has no time to
+// verify certificates.
+var tlsConfigs = [...]*tls.Config{
+	{InsecureSkipVerify: true},
+	{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519, tls.CurveP256, tls.CurveP384, tls.CurveP521}},
+}
 
 func (p *pool) take(until time.Time) (*connection, error) {
 	p.mutex.Lock()
@@ -77,9 +83,9 @@ func (p *pool) take(until time.Time) (*connection, error) {
 		return nil, err
 	}
 	if p.isTLS {
-		conn = tls.Client(conn, tlsConfig)
+		conn = tls.Client(conn, tlsConfigs[rand.N(len(tlsConfigs))])
 	}
-	return &connection{conn, bufio.NewReadWriter(bufio.NewReader(conn), bufio.NewWriter(conn))}, nil
+	return &connection{Conn: conn, buffers: bufio.NewReadWriter(bufio.NewReader(conn), bufio.NewWriter(conn))}, nil
 }
 
 type socket struct{ *os.File }

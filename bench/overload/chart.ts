@@ -1,5 +1,5 @@
 import { CHART_STYLE, svgText as text } from "../report.ts";
-import { describeConditions, type OverloadResults } from "./report.ts";
+import { describeConditions, isFlood, type OverloadResults } from "./report.ts";
 
 const COLUMNS = 3;
 /** In pixels. */
@@ -19,9 +19,9 @@ const STYLE = `${CHART_STYLE}
     .served { fill: none; stroke: #0969da; stroke-width: 1.5; stroke-linejoin: round }
     @media (prefers-color-scheme: dark) { .served { stroke: #58a6ff } }`;
 
-/** Draws a panel for each scenario that must recover, with a line for each of its runs. */
+/** Draws a panel for each flood, with a line for each of its runs. */
 export function overloadChart(results: OverloadResults): string {
-  const runs = results.runs.filter(({ recoverySeconds }) => recoverySeconds !== undefined);
+  const runs = results.runs.filter(isFlood);
   const { width, left, top, plotWidth, plotHeight, columnWidth, rowHeight } = CHART;
   const titles = [...new Set(runs.map(({ title }) => title))];
   const height = top + Math.ceil(titles.length / COLUMNS) * rowHeight;

@@ -1,5 +1,6 @@
 import { median } from "../median.ts";
 import { describeRun, formatInteger, markdownTable } from "../report.ts";
+import { type Bystander, FLOOD } from "./scenarios.ts";
 
 /** The results of the overload benchmark, and their tables. */
 
@@ -8,26 +9,31 @@ export interface OverloadResults {
   readonly machine: string;
   /** The commit that was measured. */
   readonly version: string;
-  /** The load during and after an overload, in percent of the capacity. */
-  readonly load: number;
-  readonly loadAfter: number;
   readonly deadlineMs: number;
   readonly runs: readonly Run[];
 }
 
 /** One run of one scenario. All rates are in requests per second. */
-export interface Run extends Summary {
+export interface Run {
   readonly title: string;
-  /** Undefined if the scenario is a closed loop. */
+  /** Undefined if the scenario is a closed loop, which has one phase. */
   readonly capacity: number | undefined;
+  readonly phases: readonly PhaseResult[];
+  readonly timeline: readonly Second[];
+  readonly failedLivenessProbes: number;
+}
+
+export interface PhaseResult extends Summary {
+  /** The load of an open loop, in percent of the capacity. */
+  readonly percent?: number;
   readonly offered: number;
   /** The rate of successful requests. */
   readonly goodput: number;
-  readonly bystander: Summary | undefined;
-  /** After the load has dropped below the capacity. Null if it took too long. */
-  readonly recoverySeconds: number | null | undefined;
-  readonly timeline: readonly Second[];
-  readonly failedLivenessProbes: number;
+  readonly bystanders: Partial<Record<Bystander, Summary>>;
+  /** Set if the phase follows an overload. Null if the cluster had not recovered at its end. */
+  readonly recoverySeconds?: number | null;
+  /** Until every client of a closed loop had been served once. Null if one never was. */
+  readonly allServedSeconds?: number | null;
 }
 
 /** A rejected request got a 503 or LOADING in time. A failed one timed out, or got another error such as UNCERTAIN. */
@@ -48,80 +54,115 @@ export interface Second {
 
 /** A generator that sends requests this late is overloaded itself. */
 const MAX_SEND_LAG_MS = 250;
-/** A run that did not recover within the limit of `RECOVERY` in main.ts. */
-const TOO_SLOW = "over 10 s";
 
-const percent = (part: number, whole: number, digits = 0): string =>
-  `${((100 * part) / whole).toFixed(digits)} %`;
+export const isFlood = ({ phases }: Run): boolean => phases.length === FLOOD.length;
 
-export const formatRecovery = ({ recoverySeconds: seconds }: Run): string =>
-  seconds === undefined ? "" : seconds === null ? TOO_SLOW : `${seconds} s`;
+const percent = (share: number): string => `${Number((100 * share).toFixed(1))} %`;
+const ratio = (value: number): string => value.toFixed(2);
+const seconds = (value: number | null | undefined): string =>
+  value === undefined ? "" : value === null || value === Infinity ? "never" : `${Number(value.toFixed(1))} s`;
 
-const HEADINGS = [
-  "Scenario",
-  "Capacity/s",
-  "Offered/s",
-  "Goodput/s",
-  "Goodput ÷ capacity",
-  "Recovery time",
-  "Other clients not served",
+function servedShare(...summaries: readonly (Summary | undefined)[]): number {
+  const sum = (count: (summary: Summary) => number): number =>
+    summaries.reduce((total, summary) => total + (summary ? count(summary) : 0), 0);
+  return 1 - sum(({ rejected, failed }) => rejected + failed) / sum(({ requests }) => requests);
+}
+
+const overloads = ({ phases }: Run): PhaseResult[] => phases.filter((phase) => (phase.percent ?? 0) > 100);
+const goodputAt = (run: Run, overload: number): number => overloads(run)[overload]!.goodput / run.capacity!;
+const servedBeside = (run: Run, kind: Bystander): number =>
+  servedShare(...overloads(run).map(({ bystanders }) => bystanders[kind]));
+
+/** A column of the tables of floods: its heading, its figure for one run, and its format. */
+type Figure = readonly [string, (run: Run) => number, (value: number) => string];
+
+const FIGURES: readonly Figure[] = [
+  ["Goodput at 2×", (run) => goodputAt(run, 0), ratio],
+  ["Goodput at 4×", (run) => goodputAt(run, 1), ratio],
+  [
+    "Recovery",
+    ({ phases }) => Math.max(...phases.map(({ recoverySeconds: each = 0 }) => each ?? Infinity)),
+    seconds,
+  ],
+  ["Lost at the start", ({ phases }) => 1 - servedShare(phases[0]), percent],
+  ["Connected user served", (run) => servedBeside(run, "connected"), percent],
+];
+const ALL_FIGURES: readonly Figure[] = [
+  ["Capacity/s", ({ capacity }) => capacity!, formatInteger],
+  ...FIGURES,
+  ["New clients served", (run) => servedBeside(run, "new clients"), percent],
+  ["Send lag, p99 ms", ({ phases }) => Math.max(...phases.map((each) => each.sendLagP99Ms)), formatInteger],
 ];
 
-const cellsOf = (run: Run): string[] => [
-  run.title,
-  run.capacity === undefined ? "" : formatInteger(run.capacity),
-  formatInteger(run.offered),
-  formatInteger(run.goodput),
-  run.capacity === undefined ? "" : percent(run.goodput, run.capacity),
-  formatRecovery(run),
-  run.bystander ? percent(run.bystander.rejected + run.bystander.failed, run.bystander.requests) : "",
-];
+/** Each row has the medians of some runs of one scenario. */
+function floodTable(figures: readonly Figure[], rows: readonly (readonly Run[])[]): string {
+  const cells = (runs: readonly Run[]): string[] =>
+    figures.map(([, figure, format]) => {
+      const value = median(runs.map(figure));
+      return Number.isNaN(value) ? "" : format(value);
+    });
+  const headings = ["Scenario", ...figures.map(([heading]) => heading)];
+  return markdownTable(
+    headings,
+    rows.map((runs) => [runs[0]!.title, ...cells(runs)]),
+    1,
+  );
+}
 
 export const describeConditions = ({ date, machine, version }: OverloadResults): string =>
   `Measured on ${date} on ${machine}, with DynamoKV at commit ${version}.`;
 
-/** The table for users, with the median and the worst of each scenario's runs. */
+export const describeProgress = ({ phases }: Run): string =>
+  `served ${phases.map(({ goodput }) => formatInteger(goodput)).join(", ")} per second`;
+
+/** The table for users, with the medians of each scenario's runs. */
 export function overloadSummary(results: OverloadResults): string {
-  const rows = [...new Set(results.runs.map(({ title }) => title))].map((title) => {
-    const seconds = results.runs.flatMap((run) =>
-      run.title === title ? (run.recoverySeconds ?? Infinity) : [],
-    );
-    const cells = [median(seconds), Math.max(...seconds)].map((each) =>
-      each === Infinity ? TOO_SLOW : `${each} s`,
-    );
-    return [title, ...cells];
-  });
-  return `${markdownTable(["Scenario", "Median recovery", "Worst recovery"], rows, 1)}\n\n${describeRun(results)}`;
+  const { runs } = results;
+  const rows = [...new Set(runs.map(({ title }) => title))].map((title) =>
+    runs.filter((run) => run.title === title),
+  );
+  return `${floodTable(FIGURES, rows)}\n\n${describeRun(results)}`;
 }
 
 /** The table in bench/README.md. */
 export function overloadOverview(results: OverloadResults): string {
-  const rows = results.runs.map((run) => [...cellsOf(run), formatInteger(run.sendLagP99Ms)]);
   return [
-    markdownTable([...HEADINGS, "Send lag, p99 ms"], rows, 1),
+    floodTable(
+      ALL_FIGURES,
+      results.runs.map((run) => [run]),
+    ),
     "",
     describeRun(results),
     `Where the send lag is above ${MAX_SEND_LAG_MS} ms, the load generator was overloaded too.`,
   ].join("\n");
 }
 
-/** The table that the benchmark prints. */
+/** The tables that the benchmark prints. */
 export function overloadReport(results: OverloadResults): string {
-  const { runs, load, loadAfter, deadlineMs } = results;
-  const rows = runs.map((run) => [
-    ...cellsOf(run),
-    percent(run.rejected, run.requests, 1),
-    percent(run.failed, run.requests, 1),
-    formatInteger(run.p99Ms),
-    run.bystander ? formatInteger(run.bystander.p99Ms) : "",
-    formatInteger(run.sendLagP99Ms),
-  ]);
-  const headings = ["Rejected", "Failed", "p99 ms", "Other clients, p99 ms", "Send lag, p99 ms"];
+  const { runs, deadlineMs } = results;
+  const floods = runs.filter(isFlood).map((run) => [run]);
+  const others = runs
+    .filter((run) => !isFlood(run))
+    .map(({ title, capacity, phases: [phase] }) => {
+      const { offered, goodput, requests, rejected, failed, p99Ms, allServedSeconds, bystanders } = phase!;
+      const [beside] = Object.values(bystanders);
+      return [
+        title,
+        capacity === undefined ? "" : formatInteger(capacity),
+        ...[offered, goodput].map(formatInteger),
+        ...[rejected / requests, failed / requests].map(percent),
+        formatInteger(p99Ms),
+        seconds(allServedSeconds),
+        ...(beside ? [percent(servedShare(beside)), formatInteger(beside.p99Ms)] : ["", ""]),
+      ];
+    });
+  const headings = ["Scenario", "Capacity/s", "Offered/s", "Goodput/s", "Rejected", "Failed", "p99 ms"];
+  headings.push("All served after", "Other clients served", "Their p99 ms");
   return [
-    markdownTable([...HEADINGS, ...headings], rows, 1),
-    "",
+    floods.length > 0 ? `${floodTable(ALL_FIGURES, floods)}\n` : "",
+    others.length > 0 ? `${markdownTable(headings, others, 1)}\n` : "",
     `- ${describeConditions(results)}`,
-    `- The load was ${load} % of the capacity and then ${loadAfter} %, with a deadline of ${deadlineMs} ms.`,
+    `- The deadline was ${deadlineMs} ms. The goodput of a flood is a share of the capacity.`,
     `- Failed liveness probes: ${runs.reduce((sum, run) => sum + run.failedLivenessProbes, 0)}.`,
   ].join("\n");
 }

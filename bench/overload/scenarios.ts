@@ -1,32 +1,51 @@
 import type { Cluster } from "../cluster.ts";
 import type { Load } from "../generator.ts";
+import type { Language } from "./callers.ts";
 
 /** The loads of the overload benchmark. */
 
-export type Target = (cluster: Cluster) => Pick<Cluster, "client" | "endpoints">;
+export type Target = Pick<Cluster, "client" | "endpoints">;
+type TargetOf = (cluster: Cluster) => Target;
+
+/** A load in percent of the capacity. */
+export interface Phase {
+  readonly percent: number;
+  readonly seconds: number;
+}
+
+/** "connected" is another user, whose connections are open beforehand. New clients open a connection for each get. */
+export type Bystander = "connected" | "new clients" | "another user" | "the same user";
 
 export interface Scenario {
   readonly title: string;
-  readonly load: Load;
-  /** The load is offered in an open loop, at `--load` percent of the capacity for this. Otherwise it is a closed loop. */
+  /** "import" is `dynamokv import` of new keys. */
+  readonly load: Load | "import";
+  /** The load is offered in an open loop, in proportion to the capacity for this. Otherwise it is a closed loop. */
   readonly capacity?: "get" | "put";
-  /** The load rises gradually to half of the capacity instead, so that the storm of a step does not hide the result. */
-  readonly isHalfLoad?: true;
-  /** There is no overload. The load at which the cluster must recover arrives at once, from clients without connections. */
-  readonly isStep?: true;
-  /** Who sends a few requests meanwhile. New clients open a connection to the first node for each. */
-  readonly bystander?: "another user" | "the same user" | "new clients";
+  /** Of an open loop. The default is twice the capacity for ten seconds. */
+  readonly phases?: readonly Phase[];
+  /** Who sends a few requests meanwhile. */
+  readonly bystanders?: readonly Bystander[];
   /** How somebody else ends the 300 connections per second that they open to the first node meanwhile. */
   readonly stranger?: Pick<Load, "close-after" | "resets">;
-  readonly target?: Target;
+  readonly target?: TargetOf | "etcd";
+  /** The open loop goes through a shipped client, and not through the generator. */
+  readonly caller?: { readonly language: Language; readonly hasDeadline: boolean };
   /** The nodes are restarted first. */
   readonly isCold?: true;
-  /** Afterwards the load falls below the capacity, and the cluster must recover. */
-  readonly recovers?: true;
 }
 
+/** Clients without connections start at half of the capacity, and then overload the cluster twice. */
+export const FLOOD: readonly Phase[] = [
+  { percent: 50, seconds: 10 },
+  { percent: 200, seconds: 8 },
+  { percent: 50, seconds: 5 },
+  { percent: 400, seconds: 8 },
+  { percent: 50, seconds: 5 },
+];
+
 const raw =
-  (scheme: string, ports: "endpoints" | "tlsEndpoints" | "redisEndpoints"): Target =>
+  (scheme: string, ports: "endpoints" | "tlsEndpoints" | "redisEndpoints"): TargetOf =>
   (cluster) => ({
     client: "raw",
     endpoints: cluster[ports].map((address) => `${scheme}://${address}`),
@@ -34,21 +53,32 @@ const raw =
 const [http, tls] = [raw("http", "endpoints"), raw("https", "tlsEndpoints")];
 export const redis = raw("redis", "redisEndpoints");
 
-const storm = (title: string, mode: "get" | "put", target: Target): Scenario => ({
+/** The generator has a pool for each entry. */
+const separateClients = (count: number, endpoints: readonly string[]): Target => ({
+  client: "raw",
+  endpoints: Array.from({ length: count }, (_, i) => endpoints[i % endpoints.length]!),
+});
+
+const flood = (title: string, mode: "get" | "put", target: TargetOf | "etcd"): Scenario => ({
   title,
   load: { mode },
   capacity: mode,
-  bystander: "new clients",
+  phases: FLOOD,
+  bystanders: target === "etcd" ? ["connected"] : ["connected", "new clients"],
   target,
-  recovers: true,
+});
+
+const shipped = (language: Language, hasDeadline = true): Scenario => ({
+  ...flood(`Puts of the ${language} client${hasDeadline ? "" : ", no deadline"}`, "put", tls),
+  caller: { language, hasDeadline },
 });
 
 const halfLoad = (title: string, more: Partial<Scenario>): Scenario => ({
   title: `Half of the capacity, ${title}`,
   load: { mode: "get" },
   capacity: "get",
-  isHalfLoad: true,
-  bystander: "new clients",
+  phases: [{ percent: 50, seconds: 10 }],
+  bystanders: ["new clients"],
   target: tls,
   ...more,
 });
@@ -57,19 +87,42 @@ const hotKey = (title: string, mode: Load["mode"], bucket = "bench"): Scenario =
   title: `Hot key: ${title}`,
   load: { mode, bucket, prefix: `hot-${mode}`, keys: 1 },
   capacity: mode === "get" ? "get" : "put",
-  bystander: "the same user",
+  bystanders: ["the same user"],
+});
+
+const patient = (protocol: string, target: TargetOf): Scenario => ({
+  title: `1,500 patient ${protocol} clients connect at once`,
+  load: { mode: "get", connections: 1_500, seconds: 15 },
+  target: (cluster) => separateClients(1_500, target(cluster).endpoints),
+  bystanders: ["new clients"],
 });
 
 export const SCENARIOS: Readonly<Record<string, Scenario>> = {
-  "http-gets": storm("Gets over HTTP", "get", http),
-  "tls-gets": storm("Gets over TLS", "get", tls),
-  "redis-gets": storm("Gets over Redis", "get", redis),
-  "http-puts": storm("Puts over HTTP", "put", http),
-  "tls-puts": storm("Puts over TLS", "put", tls),
-  "redis-puts": storm("Puts over Redis", "put", redis),
-  "redis-tls": storm("Gets over Redis with TLS", "get", raw("rediss", "redisEndpoints")),
-  resets: { ...storm("Gets over TLS, ended by resets", "get", tls), load: { mode: "get", resets: true } },
-  step: { ...storm("A step from no load, over TLS", "get", tls), isStep: true },
+  "http-gets": flood("Gets over HTTP", "get", http),
+  "tls-gets": flood("Gets over TLS", "get", tls),
+  "redis-gets": flood("Gets over Redis", "get", redis),
+  "redis-tls": flood("Gets over Redis with TLS", "get", raw("rediss", "redisEndpoints")),
+  "http-puts": flood("Puts over HTTP", "put", http),
+  "tls-puts": flood("Puts over TLS", "put", tls),
+  "redis-puts": flood("Puts over Redis", "put", redis),
+  resets: { ...flood("Gets over TLS, ended by resets", "get", tls), load: { mode: "get", resets: true } },
+  queued: {
+    title: "Gets over TLS that wait for a connection until their deadline",
+    load: { mode: "get", queue: 100_000 },
+    capacity: "get",
+    bystanders: ["connected"],
+    target: tls,
+  },
+  go: shipped("Go"),
+  node: shipped("Node.js"),
+  python: shipped("Python"),
+  java: shipped("Java"),
+  "go-defaults": shipped("Go", false),
+  "node-defaults": shipped("Node.js", false),
+  "python-defaults": shipped("Python", false),
+  "java-defaults": shipped("Java", false),
+  "etcd-gets": flood("Gets of etcd", "get", "etcd"),
+  "etcd-puts": flood("Puts of etcd", "put", "etcd"),
   "no-keep-alive": halfLoad("a TLS connection for each get", {
     load: { mode: "get", "close-after": "response" },
   }),
@@ -84,21 +137,21 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     load: { mode: "put", requests: 500, connections: 500 },
     target: ({ client, endpoints }) => ({ client, endpoints: endpoints.slice(0, 1) }),
   },
-  "noisy-user": { title: "Noisy user", load: { mode: "put" }, capacity: "put", bystander: "another user" },
+  "noisy-user": { title: "Noisy user", load: { mode: "put" }, capacity: "put", bystanders: ["another user"] },
   "large-values": {
     title: "96 clients that put 1 MiB values",
     load: { mode: "put", connections: 96, "value-bytes": 1024 * 1024 },
-    bystander: "another user",
+    bystanders: ["another user"],
   },
   "large-overwrites": {
     title: "96 clients that overwrite 1 MiB values",
     load: { mode: "overwrite", prefix: "large", keys: 96, connections: 96, "value-bytes": 1024 * 1024 },
-    bystander: "another user",
+    bystanders: ["another user"],
   },
   "medium-values": {
     title: "192 clients that put 100 KiB values",
     load: { mode: "put", "value-bytes": 100 * 1024 },
-    bystander: "another user",
+    bystanders: ["another user"],
   },
   "hot-get": hotKey("gets", "get"),
   "hot-put": hotKey("puts", "overwrite"),
@@ -108,25 +161,18 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   counter: {
     title: "600 Redis clients of one counter",
     load: { mode: "increment", keys: 1, connections: 600 },
-    bystander: "the same user",
+    bystanders: ["the same user"],
     target: ({ redisEndpoints }) => ({ client: "redis", endpoints: redisEndpoints }),
   },
-  "cold-start": {
-    title: "Puts to nodes that have just started",
-    load: { mode: "put" },
-    capacity: "put",
-    isCold: true,
-    recovers: true,
-  },
+  "cold-start": { ...flood("Puts to nodes that have just started", "put", http), isCold: true },
   reconnect: {
     title: "1,000 TLS clients reconnect at once to a restarted node",
     load: { mode: "get", requests: 1_000, connections: 1_000, deadline: "5s" },
-    bystander: "new clients",
-    // The generator has a pool for each entry.
-    target: (cluster) => ({
-      client: "raw",
-      endpoints: Array<string>(1_000).fill(tls(cluster).endpoints[0]!),
-    }),
+    bystanders: ["new clients"],
+    target: (cluster) => separateClients(1_000, tls(cluster).endpoints.slice(0, 1)),
     isCold: true,
   },
+  patient: patient("TLS", tls),
+  "http-patient": patient("HTTP", http),
+  import: { title: "An import at full speed", load: "import", bystanders: ["new clients"], target: tls },
 };
