@@ -51,6 +51,11 @@ const MAX_SINGLE_WRITE_BYTES = 16 * 1024;
 const WAITING_REQUEST_BYTES = 4 * 1024;
 /** Discarding a large body takes CPU time, so an overloaded node paces the clients that would send it again at once. */
 const DISCARD_DELAY_MS = 750;
+/**
+ * For this long after a rejection, a connection's requests wait in a full queue. A rejection costs half as much as a
+ * cached get, so clients that retried at once would otherwise leave the node time for nothing else.
+ */
+const REJECTION_INTERVAL_MS = 1_000;
 
 /**
  * One key-value request and its response, with the resources that they hold: a position in the connection's
@@ -99,7 +104,16 @@ export class RequestContext {
     const { requestId, request } = this;
     const reservation = this.openReservation(principal.name);
     const isGone = () => request.socket.destroyed || this.#connection.isGone();
-    const caller = { principal, bytes, reservation, isGone, requestId, headers: request.headers };
+    const alwaysWaits = this.#connection.lastActiveMs - this.#connection.rejectedMs < REJECTION_INTERVAL_MS;
+    const caller = {
+      principal,
+      bytes,
+      reservation,
+      isGone,
+      requestId,
+      alwaysWaits,
+      headers: request.headers,
+    };
     this.#head = head;
     this.#caller = caller;
     if (this.#connection.pipeline.length > limits.maxPipelinedRequests) throw this.shed("pipeline");
@@ -186,7 +200,7 @@ export class RequestContext {
       body.length <= MAX_SINGLE_WRITE_BYTES &&
       Buffer.byteLength(body) === body.length
     ) {
-      // The fast path needs only one write for Latin-1, which makes a rejection under overload cheaper.
+      // The fast path needs only one write for Latin-1.
       this.#response.end(body, "latin1");
     } else {
       this.#response.end(body);
@@ -245,7 +259,10 @@ export class RequestContext {
   /** Counts an error that the executor has returned, and converts it into a response. */
   reportFailure(error: RequestError, isWrite: boolean): ErrorResponse {
     if (error.code === "forbidden") this.#deps.observer.denied(error.code);
-    if (isRejection(error)) this.#deps.observer.shed(error.reason);
+    if (isRejection(error)) {
+      this.#deps.observer.shed(error.reason);
+      this.#connection.rejectedMs = performance.now();
+    }
     return toErrorResponse(error, isWrite);
   }
 

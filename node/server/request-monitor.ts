@@ -74,16 +74,6 @@ export class RequestMonitor {
       this.#log(request, caller, outcome, hasFailed);
   }
 
-  /**
-   * If `finished` would neither log nor count a failure of this user, records it as omitted and returns true. Otherwise
-   * the caller must parse the request, so that it reaches `finished`.
-   */
-  tryOmitFailure(user: string): boolean {
-    const isOmitted = this.#counters.size === 0 && this.#isOverLimit(sourceOf(user, true));
-    if (isOmitted) this.#omitted += 1;
-    return isOmitted;
-  }
-
   /** Counts the requests that finish in the next `seconds`. Resolves to undefined if too many callers do so already. */
   async count(seconds: number): Promise<Usage | undefined> {
     if (this.#counters.size >= MAX_CONCURRENT_COUNTS) return undefined;
@@ -94,13 +84,9 @@ export class RequestMonitor {
     return counter.usage();
   }
 
-  #isOverLimit(source: string): boolean {
-    const logged = this.#logged;
-    return logged.length >= MAX_LINES || (logged.length >= MAX_LINES_OF_ANY_USER && logged.includes(source));
-  }
-
   #mayLog(source: string): boolean {
-    if (this.#isOverLimit(source)) {
+    const logged = this.#logged;
+    if (logged.length >= MAX_LINES || (logged.length >= MAX_LINES_OF_ANY_USER && logged.includes(source))) {
       this.#omitted += 1;
       return false;
     }

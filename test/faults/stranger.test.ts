@@ -22,7 +22,6 @@ const GETS = {
   Redis: { text: `AUTH ${CLUSTER_USER} ${password}\r\nGET k\r\n`, answer: "$-1" },
 };
 
-// Without a storm the gate refuses no connection. It only shortens the accept queue while handshakes wait.
 describe("beside a stranger who saturates a node and abandons 800 connections per second", () => {
   for (const [protocol, isTls, abandoned] of [
     ["HTTP", false, "G"],

@@ -49,7 +49,7 @@ export interface Caller {
   readonly bytes: number;
   /** Charged for the records that are read. The listener releases it once the response is flushed. */
   readonly reservation?: Reservation | undefined;
-  /** For a client that never retries, but sends no more while it waits: its request joins a queue of any length. */
+  /** For a client that would retry never or at once, but sends no more while it waits: its request joins a queue of any length. */
   readonly alwaysWaits?: boolean;
   /** Whether the timeout starts again after the queue, because the client could not retry a write that times out. */
   readonly needsFullTimeout?: boolean;

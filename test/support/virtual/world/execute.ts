@@ -5,7 +5,7 @@ import type { Caller, Request, Result } from "../../../../node/core/requests/ope
 export const userNamed = (name: string): Caller["principal"] => ({ name, hasPermission: () => true });
 
 /** The ports of admission control for a node that uses no CPU time and logs no requests. */
-export const UNMONITORED = { busyMs: () => 0, monitor: { finished: () => {}, tryOmitFailure: () => true } };
+export const UNMONITORED = { busyMs: () => 0, monitor: { finished: () => {} } };
 
 /** Sends a request into a node as a listener would, by default for an anonymous client. */
 export function execute<R extends Request>(

@@ -4,7 +4,7 @@ import { mock } from "node:test";
 import { expect } from "chai";
 import { DynamoClient } from "../../../../client/client.ts";
 import { Admission } from "../../../../node/core/requests/admission.ts";
-import { AcceptGate } from "../../../../node/server/accept-gate.ts";
+import { AcceptGate, type GateView } from "../../../../node/server/accept-gate.ts";
 import { certificate } from "../../../support/certificates.ts";
 import { until } from "../../../support/until.ts";
 import { failed } from "../../../support/api/cluster-service.ts";
@@ -33,14 +33,20 @@ describe("the maximum age of a connection", () => {
     delete: request("DELETE", "/v1/kv/b/k"),
     scan: request("GET", "/v1/kv/b"),
   }))
-    it(`closes it after the response to a ${kind}, which the accept gate does not count as waste`, async () => {
-      const finished = mock.method(AcceptGate.prototype, "finished");
+    it(`closes it after the response to a ${kind}, and owes its client nothing`, async () => {
+      const owed: boolean[] = [];
+      mock.method(
+        AcceptGate.prototype,
+        "track",
+        (_: unknown, view: () => GateView) => () => owed.push(view().owesResponse),
+      );
       await node.start();
       const connection = new RawConnection(node);
       connection.write(text);
       expect(await nextDisposition(connection)).to.equal("close");
       await connection.closed();
-      await until(() => finished.mock.callCount() === 1);
+      await until(() => owed.length > 0);
+      expect(owed).to.not.include(true);
     });
 
   it("differs between connections by up to a quarter", async () => {

@@ -73,6 +73,22 @@ describe("client port: overload and slow clients", () => {
     expect(node.admission.load()).to.include({ requests: 0, inflightBytes: 0 });
   });
 
+  it("lets a client wait that retries a rejected request at once", async () => {
+    const node = await start({ maxRequests: 2 });
+    const open = blockStore(node);
+    const statuses = burst(node, 2 + 8, "GET");
+    await until(() => node.admission.load().requests === 2 + 8);
+    const [client, get] = [new RawConnection(node), request("GET", "/v1/kv/b/k?timeout_ms=60000")];
+    client.write(get);
+    expect((await client.readResponse()).status).to.equal(503);
+    client.write(get);
+    await until(() => node.admission.load().requests === 2 + 8 + 1);
+    open();
+    expect((await client.readResponse()).status).to.equal(404);
+    client.destroy();
+    await statuses;
+  });
+
   it("rejects the puts of a hot key, and serves the same user's other keys", async () => {
     const node = await start({ maxRequests: 4 });
     const open = blockStore(node);
