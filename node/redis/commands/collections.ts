@@ -1,4 +1,4 @@
-import { isUtf8 } from "node:buffer";
+import { toBytes, toText } from "../../../common/redis-elements.ts";
 import type { CollectionType, Outcome } from "../../core/coordinator/conditional/key-operations.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import {
@@ -163,23 +163,4 @@ function incrementField(key: Buffer, [field, argument]: readonly Buffer[]): Step
     reply: ({ elements }) => BigInt(elements.get(name) ?? 0) + amount,
     isNonIdempotent: true,
   };
-}
-
-/**
- * Documents hold text, so bytes that are not UTF-8 are escaped as NUL and their base64, and so are bytes that
- * would read as such an escape. Any other text that an HTTP client stores therefore stands for itself.
- */
-function toText(bytes: Buffer): string {
-  const text = isUtf8(bytes) ? bytes.toString() : undefined;
-  return text !== undefined && decodeEscape(text) === undefined ? text : `\0${bytes.toString("base64")}`;
-}
-
-function toBytes(text: string): Buffer {
-  return decodeEscape(text) ?? Buffer.from(text);
-}
-
-function decodeEscape(text: string): Buffer | undefined {
-  if (!text.startsWith("\0")) return undefined;
-  const bytes = Buffer.from(text.slice(1), "base64");
-  return toText(bytes) === text ? bytes : undefined;
 }
