@@ -50,15 +50,18 @@ type ImportJob = Pick<ImportOptions, "admins" | "startedAt"> & {
   readonly source: {
     readonly progress: Pick<ImportProgress, "size" | "bytes" | "keys" | "counts">;
     run(importer: BatchImporter): Promise<void>;
+    /** Describes the progress. The default counts keys and bytes. */
+    note?(): string;
   };
   readonly client: DynamoClient;
   readonly verb: keyof typeof WORDS;
-  /** Additional fields of the JSON output. */
+  /** Additional fields of the JSON output, which are read after the run. */
   readonly summary?: object;
 };
 
 const WORDS = {
   import: { doing: "importing", done: "imported", source: "file", again: "again" },
+  copy: { doing: "importing", done: "imported", source: "source", again: "again" },
   restore: {
     doing: "restoring",
     done: "restored",
@@ -77,7 +80,8 @@ export async function runImport(
   const mode = modeOf(options);
   const fraction = (): number => source.progress.bytes / Math.max(1, source.progress.size);
   const bar = new ScanProgress(io, WORDS[verb].doing, fraction());
-  const note = (): string => `${source.progress.keys} keys, ${formatBytes(source.progress.bytes)}`;
+  const note = (): string =>
+    source.note?.() ?? `${source.progress.keys} keys, ${formatBytes(source.progress.bytes)}`;
   const changes = dryRun ? new ChangeList(io, output) : undefined;
   const printRejection = createRejectionPrinter(io, dryRun ? Infinity : MAX_REJECTIONS_PRINTED);
   let uncertain = 0;

@@ -20,6 +20,7 @@ export function startsWith(name: Name, prefix: Name): boolean {
 /** `bucket/key` or `bucket/key/sort`, on one line. A part is quoted if it could be misread. */
 export function formatName({ bucket, key, sort }: BucketKey): string {
   const format = (part: Name): string => {
+    if (part.length === 0) return '""';
     if (typeof part !== "string") return pathSegment(part, "key");
     return /[\s"/%\p{Control}]/u.test(part) ? JSON.stringify(part) : part;
   };

@@ -1,34 +1,55 @@
 import { createReadStream, statSync } from "node:fs";
-import type { Command } from "commander";
+import { type Command, Option } from "commander";
 import { DynamoError } from "../../client/errors.ts";
 import { isUnfinishedExport } from "../export/export.ts";
 import { type BatchImporter, importLines, ImportProgress } from "../export/import.ts";
 import { type KeyLine, parseFile } from "../export/lines.ts";
 import { globalOptions, openAdmins, openClient } from "../global-options.ts";
-import { addModeOptions, MODE_HELP, type ModeFlags, runImport } from "../import-run.ts";
+import { addModeOptions, MODE_HELP, runImport } from "../import-run.ts";
 import { type CliIo, type ExitCode, isStandardStream, UsageError } from "../io.ts";
 import { ScanProgress } from "../progress.ts";
+import { isUrl, parseAddress, type RedisTlsFlags } from "../redis/address.ts";
+import type { CopyFlags } from "../redis/copy.ts";
 import { awaitCluster } from "../retry.ts";
 
-interface ImportFlags extends ModeFlags {
+interface ImportFlags extends CopyFlags, RedisTlsFlags {
   readonly bucket?: string;
-  readonly into?: string;
 }
 
-/** `dynamokv import`: loads JSON Lines from `dynamokv export` or from another tool. */
+/** `dynamokv import`: loads JSON Lines from `dynamokv export` or from another tool, or the keys of a Redis. */
 export function addImportCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const importCommand = program
     .command("import")
-    .description("import keys from JSON Lines, such as an export")
-    .argument("<file>", "a file with one JSON object per line, or - for stdin")
+    .description("import keys from JSON Lines, such as an export, or from Redis")
+    .argument("<source>", "a file with one JSON object per line, - for stdin, or the URL of a Redis")
     .option("--bucket <bucket>", "import only the lines of this bucket")
     .option("--into <bucket>", "write the keys to this bucket, which may be of another kind");
   addModeOptions(importCommand)
+    .addOption(
+      new Option("--extra <action>", "what to do with keys that the store has and Redis does not").choices([
+        "keep",
+        "delete",
+      ]),
+    )
+    .option("--redis-ca-file <path>", "CA certificate for verifying Redis, if it uses a private CA")
+    .option("--redis-cert-file <path>", "client certificate, if Redis requires one")
+    .option("--redis-key-file <path>", "private key of that certificate")
     .addHelpText("after", importHelp)
     .action(async (path: string, _: unknown, command: Command) => {
       const options = { ...globalOptions(command), ...command.opts<ImportFlags>() };
       const { bucket, into } = options;
       if (bucket === "" || into === "") throw new UsageError("a bucket name must not be empty");
+      if (isUrl(path)) {
+        if (bucket !== undefined)
+          throw new UsageError("--bucket is for files; end the URL with a database, such as /0");
+        // The import of a file need not wait for the Redis library to load.
+        const { importRedis } = await import("../redis/copy.ts");
+        return exit(await importRedis(parseAddress(path, options), options, io));
+      }
+      if (
+        (options.extra ?? options.redisCaFile ?? options.redisCertFile ?? options.redisKeyFile) !== undefined
+      )
+        throw new UsageError("--extra and the --redis options need a URL of Redis as the source");
       if (isUnfinishedExport(path))
         throw new UsageError(`${path} is an unfinished export; run \`dynamokv export\` again to complete it`);
       const stats = isStandardStream(path) ? undefined : statSync(path);
@@ -101,8 +122,15 @@ ${MODE_HELP}
 
 It is safe to interrupt and repeat. An export has no bucket settings; apply them with \`dynamokv bucket set\`.
 
+The URL of a Redis is redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS. The password may be in
+REDISCLI_AUTH instead. Any node stands for its whole Cluster. Each database N goes to the bucket redis.N, with its
+strings, hashes, sets and TTLs. Stop the writers first: the exit code is 0 only if Redis did not change, and the store
+has all of its keys. Other keys in those buckets need --extra. To resume, repeat the command.
+
 Examples:
   dynamokv import store.jsonl
   dynamokv import store.jsonl --bucket carts --into carts.doc --dry-run
   jq -c '.[] | {key: .id, value: .}' users.json | dynamokv import - --into users
-  gunzip < store.jsonl.gz | dynamokv import -`;
+  gunzip < store.jsonl.gz | dynamokv import -
+  dynamokv import redis://10.0.0.5:6379
+  dynamokv import rediss://cache.example.com:6380/0 --into redis.1`;

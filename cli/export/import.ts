@@ -55,7 +55,7 @@ export interface ImportOptions {
 }
 
 /** The limit of the batch API. */
-const BATCH_KEYS = 100;
+export const BATCH_KEYS = 100;
 /** A batch is sent once its lines reach this size. */
 const BATCH_BYTES = 1024 * 1024;
 const CONCURRENT_BATCHES = 3;
@@ -155,7 +155,7 @@ export class BatchImporter {
   }
 
   async import(batch: readonly KeyLine[], progress: ImportProgress): Promise<void> {
-    const { dryRun, onOutcome } = this.#options;
+    const { dryRun } = this.#options;
     // A get does not show the tombstone of a document. Only the refusal of its put does.
     const notNew = new Set<KeyLine>();
     // Puts with an unknown outcome. They may have been applied and replaced since, so they must not
@@ -181,15 +181,16 @@ export class BatchImporter {
           undecided.push(line);
           continue;
         }
-        const outcome = rejection ?? decisions[i]!.outcome;
-        progress.add(
-          outcome instanceof DynamoError ? "rejected" : isWrite(outcome) ? "stored" : outcome,
-          line,
-        );
-        onOutcome(line, outcome);
+        this.report(line, rejection ?? decisions[i]!.outcome, progress);
       }
       pending = undecided;
     }
+  }
+
+  /** Counts and shows what has become of a key. A source calls this for a key that it need not or cannot import. */
+  report(line: KeyLine, outcome: Outcome | DynamoError, progress: ImportProgress): void {
+    progress.add(outcome instanceof DynamoError ? "rejected" : isWrite(outcome) ? "stored" : outcome, line);
+    this.#options.onOutcome(line, outcome);
   }
 
   /**
@@ -210,7 +211,7 @@ export class BatchImporter {
     return gets.map((get, i) => {
       const { entry, error } = confirmed.get(get) ?? results.get(get)!;
       const line = lines[i]!;
-      if (entry === undefined || !hasDefaultMaxAge(line)) return entry ?? error!;
+      if (entry === undefined || line.equals !== undefined || !hasDefaultMaxAge(line)) return entry ?? error!;
       // Ignore the stored times that the line leaves to the bucket's defaults, so that they do not count as a difference.
       const siblings = entry.siblings.map(
         ({ bytes, contentType, modified, expires }) =>
@@ -267,7 +268,10 @@ export class BatchImporter {
 
   async #decideLatest(line: KeyLine, current: Current, readAt: Date): Promise<Decision> {
     const isDeleted = current !== LOST && (await this.#tombstones.isDeleted(line.bucket, current));
-    const outcome = this.#classify(current, isSame(line.siblings, current.siblings), isDeleted);
+    const isEqual = line.equals
+      ? current.siblings.some(line.equals)
+      : isSame(line.siblings, current.siblings);
+    const outcome = this.#classify(current, isEqual, isDeleted);
     if (!isWrite(outcome)) return { outcome };
     // Use the latest timestamp of the file and the store, not the current time, so that a client's write since the get
     // wins. The context, even that of a missing key, lets a delete since then win too.

@@ -20,6 +20,11 @@ export interface KeyLine extends BucketKey {
   readonly hasDefaultTtl: boolean;
   /** Whether to write the key only if it has no intact copy, and not if it is merely missing. */
   readonly onlyIfLost?: boolean;
+  /**
+   * Whether a last-write-wins bucket has this value already. Without it, a later expiry in the store is taken for a
+   * renewal, and is no difference.
+   */
+  readonly equals?: (stored: Sibling) => boolean;
   /** Such as "store.jsonl:7". Undefined in a backup, whose files nobody edits. */
   readonly position?: string;
   /** The length of the line in bytes. */

@@ -1,4 +1,4 @@
-import { type ChildProcess, execFile, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
@@ -156,38 +156,6 @@ describe("the Redis listener replies as a real Redis server does", () => {
       if (/^\d/.test(line) && rows.push(line) === 2) break;
     stat.kill();
     expect(rows[1]).to.match(/^3 +\d+\.\d+M +2 +0 +[1-9]\d* \(\+1\) +2 *$/);
-  });
-
-  it("the guide's script copies strings, hashes and sets with their TTLs, and names what it cannot copy", async () => {
-    for (const client of [real, ours]) await client.flushdb();
-    const binary = Buffer.from([0, 0xff, 0xfe]);
-    const many = Array.from({ length: 250 }, (_, i) => `session:${i}`);
-    await Promise.all(many.map((key) => real.set(key, key, "EX", 3_600)));
-    await real.set(binary, binary);
-    await real.multi().hset("hash", binary, binary, "name", "Ada").expire("hash", 7_200).exec();
-    await real.multi().sadd("set", binary, "tea").expire("set", 600).exec();
-    await real.rpush("list", "job");
-    await real.setrange("video", 17 * 2 ** 20, "x");
-    await real.sadd("huge", ...Array.from({ length: 2_001 }, (_, i) => i));
-    await ours.hset("hash", "left over", 1);
-    const urls = [real, ours].map(({ options }) => `redis://${options.host}:${options.port}/0`);
-    const script = ["examples/copy-from-redis.mjs", ...urls];
-    const { status, stdout, stderr } = spawnSync(process.execPath, script, { encoding: "utf8" });
-    expect([status, stdout], stderr).to.deep.equal([1, "253 keys copied, 3 not copied\n"]);
-    expect(stderr)
-      .to.include('"list" was not copied: the type list')
-      .and.include('"huge" was not copied: TOOLARGE');
-    expect(await ours.mget(many)).to.deep.equal(many);
-    expect(await ours.getBuffer(binary)).to.deep.equal(binary);
-    expect(await ours.hmgetBuffer("hash", binary, "name", "left over")).to.deep.equal([
-      binary,
-      Buffer.from("Ada"),
-      null,
-    ]);
-    expect(await ours.smembersBuffer("set")).to.have.deep.members([binary, Buffer.from("tea")]);
-    expect(await ours.ttl(binary)).to.equal(-1);
-    for (const key of [many[0]!, "hash", "set"])
-      expect(await ours.pexpiretime(key), key).to.be.closeTo(await real.pexpiretime(key), 30_000);
   });
 });
 

@@ -193,7 +193,7 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
     "SUBSCRIBE UNSUBSCRIBE PSUBSCRIBE PUNSUBSCRIBE SSUBSCRIBE SUNSUBSCRIBE PUBLISH SPUBLISH PUBSUB MONITOR",
   ],
   [
-    "copy keys from a Redis server with examples/copy-from-redis.mjs, and from DynamoKV with `dynamokv export`",
+    "copy keys from a Redis server with `dynamokv import`, and from DynamoKV with `dynamokv export`",
     "DUMP RESTORE MIGRATE PSYNC SYNC REPLCONF REPLICAOF SLAVEOF",
   ],
   ["values are stored on disk, and the node's figures are in INFO and its metrics", "OBJECT LATENCY SLOWLOG"],
