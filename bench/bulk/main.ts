@@ -21,6 +21,7 @@ import { bulkReport, type BulkResult, type OperationResult } from "./report.ts";
 interface Options {
   readonly commit?: string;
   readonly keys: number;
+  readonly only?: string;
   readonly publish?: true;
 }
 
@@ -28,24 +29,25 @@ const CLIENT_RATE = 100;
 
 const program = new Command("npm run bench:bulk --")
   .description(
-    "Measures the time and disk space of a backup, a restart, a refill, a join and a restore on a three-node " +
-      `cluster. ${PAGE} describes the method.`,
+    "Measures the time and disk space of a backup, a restart, a refill, a join, a restore and an import " +
+      `from Redis on a three-node cluster. ${PAGE} describes the method.`,
   )
   .option("--commit <revision>", "measure this commit instead of the working tree")
   .option("--keys <n>", "keys to store", (text) => parseCount(text, { min: 1, max: 10_000_000 }), 30_000)
+  .option("--only <text>", "run only the operations whose title has this text, such as Redis")
   .addOption(
     new Option("--publish", `store a million keys by default, write ${BULK_RESULTS}, and update the table`)
-      .conflicts("commit")
+      .conflicts(["commit", "only"])
       .implies({ keys: 1_000_000 }),
   )
   .addHelpText(
     "after",
     `
-Requires Linux and Go, and 7 GiB of disk for a million keys. If an operation fails, the run continues with the
-next, publishes nothing, and exits with 1.`,
+Requires Linux, Go, redis-server, and 7 GiB of disk for a million keys. If an operation fails, the run continues
+with the next, publishes nothing, and exits with 1.`,
   );
 
-async function main({ commit, keys, publish: isPublished }: Options): Promise<void> {
+async function main({ commit, keys, only = "", publish: isPublished }: Options): Promise<void> {
   if (isPublished) assertImageNodeVersion();
   const checkout = await prepareCheckout(commit);
   console.error("building the load generator and starting the cluster");
@@ -60,7 +62,7 @@ async function main({ commit, keys, publish: isPublished }: Options): Promise<vo
     });
   };
   const { operations, failed } = await withSystems([start], ([system], interrupted) =>
-    measureAll(system!, { directory, checkout: checkout.directory, keys, interrupted }),
+    measureAll(system!, { directory, checkout: checkout.directory, keys, interrupted }, only),
   );
   const result: BulkResult = {
     date: new Date().toISOString().slice(0, 10),
@@ -79,11 +81,12 @@ async function main({ commit, keys, publish: isPublished }: Options): Promise<vo
 async function measureAll(
   system: SystemUnderTest,
   cluster: BulkCluster,
+  only: string,
 ): Promise<{ operations: OperationResult[]; failed: string[] }> {
   await fill(cluster);
   const operations: OperationResult[] = [];
   const failed: string[] = [];
-  for (const operation of bulkOperations(cluster)) {
+  for (const operation of bulkOperations(cluster).filter(({ title }) => title.includes(only))) {
     console.error(`\n${operation.title}`);
     try {
       operations.push(await measure(operation, system, cluster));
@@ -92,6 +95,8 @@ async function measureAll(
       cluster.interrupted.throwIfAborted();
       console.error(`${operation.title} failed: ${String(error)}`);
       failed.push(operation.title);
+    } finally {
+      await operation.cleanUp?.();
     }
   }
   return { operations, failed };

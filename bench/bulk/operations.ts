@@ -7,6 +7,7 @@ import { DynamoClient } from "../../client/client.ts";
 import { BENCH_PORT_OFFSET } from "../cluster.ts";
 import { runProgram, STORED_KEYS } from "../generator.ts";
 import { preload } from "../preload.ts";
+import { REDIS_HASHES, RedisServer } from "./redis.ts";
 
 /** The bulk operations, each performed on a local cluster as a user would. */
 
@@ -19,6 +20,8 @@ export interface Operation {
   readonly prepare?: () => Promise<unknown>;
   /** Resolves to the number of keys that it has copied. Rejects if any is missing. */
   readonly run: () => Promise<number>;
+  /** Called even if the others have failed. */
+  readonly cleanUp?: () => Promise<void>;
 }
 
 export interface BulkCluster {
@@ -54,6 +57,15 @@ export function bulkOperations(cluster: BulkCluster): Operation[] {
   const backups = join(cluster.directory, "backups");
   const nodes = firstNodes(cluster, 4);
   const [third, fourth] = [nodes[2]!, nodes[3]!];
+  const redis = new RedisServer(interrupted);
+  const recreate = async (): Promise<void> => {
+    await local(cluster, "wipe");
+    await local(cluster, "up", "--nodes", "3", "--port-offset", String(BENCH_PORT_OFFSET));
+  };
+  const importRedis = async (outcome: "stored" | "same"): Promise<number> => {
+    const counts = JSON.parse(await cli(cluster, "import", redis.url)) as Record<typeof outcome, number>;
+    return assertCount(counts[outcome], REDIS_HASHES);
+  };
 
   return [
     { title: "None", hasClients: true, directory: third.dataDir, run: () => sleep(IDLE_MS, 0) },
@@ -112,16 +124,29 @@ export function bulkOperations(cluster: BulkCluster): Operation[] {
       title: "Restore into a new cluster",
       hasClients: false,
       directory: third.dataDir,
-      prepare: async () => {
-        await local(cluster, "wipe");
-        await local(cluster, "up", "--nodes", "3", "--port-offset", String(BENCH_PORT_OFFSET));
-      },
+      prepare: recreate,
       run: async () => {
         const output = await cli(cluster, "restore", "--from", backups, "--unverified");
         assertCount((JSON.parse(output) as { stored: number }).stored, keys);
         for (const node of nodes.slice(0, 3)) await untilFilled(node, keys, interrupted);
         return keys;
       },
+    },
+    {
+      title: "Import of small hashes from Redis",
+      hasClients: false,
+      directory: third.dataDir,
+      prepare: () => recreate().then(() => redis.start()),
+      run: () => importRedis("stored"),
+      cleanUp: () => redis.stop(),
+    },
+    {
+      title: "Repeated import from Redis",
+      hasClients: false,
+      directory: third.dataDir,
+      prepare: () => redis.start(),
+      run: () => importRedis("same"),
+      cleanUp: () => redis.stop(),
     },
   ];
 }
