@@ -20,7 +20,7 @@ interface ImportFlags extends CopyFlags, RedisTlsFlags {
 export function addImportCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const importCommand = program
     .command("import")
-    .description("import keys from JSON Lines, such as an export, or from Redis")
+    .description("import keys from JSON Lines or from Redis")
     .argument("<source>", "a file with one JSON object per line, - for stdin, or the URL of a Redis")
     .option("--bucket <bucket>", "import only the lines of this bucket")
     .option("--into <bucket>", "write the keys to this bucket, which may be of another kind");
