@@ -73,7 +73,13 @@ export class AdminServer {
   constructor(options: AdminServerOptions) {
     this.#options = options;
     const { kv, limits, observer } = options;
-    this.#requestDeps = { ...kv, limits, observer, mustCloseConnection: () => false };
+    this.#requestDeps = {
+      ...kv,
+      limits,
+      observer,
+      mustCloseConnection: () => false,
+      onFlushed: (socket, bytes) => this.#connections.flushed(socket, bytes),
+    };
     this.#auth = new AdminAuth(options.keys, options.authenticator);
     this.#app = createAdminApp(options, this.#auth);
     const server = createServer(limits);
