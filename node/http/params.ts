@@ -430,8 +430,8 @@ function countHeaders(name: string, rawHeaders: readonly string[]): number {
 }
 
 /**
- * A request for one scan page. `GET /v1/scan` returns records, and `GET /v1/kv/{bucket}` lists a bucket's
- * keys.
+ * A request for one scan page. `GET /v1/scan` returns records, `GET /v1/kv/{bucket}` lists a bucket's
+ * keys, and `GET /v1/buckets` lists the buckets.
  */
 const DEFAULT_LIMIT = 1_000;
 const MAX_LIMIT = 10_000;
@@ -441,6 +441,7 @@ const MAX_SEGMENTS = 1_024;
 const LIST_PARAMETERS = ["prefix", "include_items", "limit", "after", "r", "timeout_ms"] as const;
 const SCAN_PARAMETERS = [
   "bucket",
+  "prefix",
   "limit",
   "values",
   "after",
@@ -471,7 +472,7 @@ type Parameter = (
   | typeof RANGE_DELETE_PARAMETERS
 )[number];
 
-const PAGE = /^\/v1\/(?:scan|kv\/([^/?]+))(?:\?(.*))?$/;
+const PAGE = /^\/v1\/(?:scan|(buckets)|kv\/([^/?]+))(?:\?(.*))?$/;
 
 export function isPageRequest({
   method,
@@ -485,7 +486,8 @@ export function isPageRequest({
 
 /** `target` must satisfy `isPageRequest`. The timeout is clamped to `maxTimeoutMs`. */
 export function parsePageTarget(target: string, maxTimeoutMs: number): PageRequest {
-  const [, bucket, query = ""] = PAGE.exec(target)!;
+  const [, buckets, bucket, query = ""] = PAGE.exec(target)!;
+  if (buckets !== undefined) return parseBucketsQuery(query, maxTimeoutMs);
   const params = parseParameters(query, bucket === undefined ? SCAN_PARAMETERS : LIST_PARAMETERS);
   const text = (name: Parameter): string | undefined => params.get(name);
   const options = parseOptions(params, maxTimeoutMs);
@@ -500,6 +502,23 @@ export function parsePageTarget(target: string, maxTimeoutMs: number): PageReque
   });
   const cursor = parseCursor(params);
   return { bucket: bucketName, prefix, ...cursor, limit: limit ?? DEFAULT_LIMIT, projection, options };
+}
+
+/** See coordinator/scan/buckets.ts. */
+const BUCKETS_CURSOR = /^(?:00(?:[0-9a-f]{2}){17,273}|01[0-9a-f]{32})?$/;
+
+function parseBucketsQuery(query: string, maxTimeoutMs: number): PageRequest {
+  const params = parseParameters(query, ["limit", "after", "r", "timeout_ms"]);
+  const token = params.get("after") ?? "";
+  if (!BUCKETS_CURSOR.test(token)) throw invalid("after must be the `next` value of an earlier page");
+  return {
+    bucket: undefined,
+    prefix: new Uint8Array(0),
+    after: token === "" ? undefined : Buffer.from(token, "hex"),
+    limit: parseIntegerParam(params, "limit", { max: MAX_LIMIT }) ?? DEFAULT_LIMIT,
+    projection: "buckets",
+    options: parseOptions(params, maxTimeoutMs),
+  };
 }
 
 /** A request for one page of a bucket's change feed. */

@@ -15,8 +15,8 @@ import { MIGRATIONS, upgradeRow } from "./migrations.ts";
 /**
  * Migrates one database in place, so that it needs only a few MiB of free space.
  *
- * The first transaction sets the new schema version, and creates the table `migration`. The next ones convert the rows in
- * file order, each with their Merkle leaves and the ID of the last row. The last one drops the table.
+ * The first transaction sets the new schema version, and creates the table `migration` if records have changed. The next
+ * ones convert the rows in file order, each with their Merkle leaves and the ID of the last row. The last one drops the table.
  *
  * Invariant: after any commit, an older version refuses the file, and this one continues the migration. If the version were
  * set last, an older one could start after a crash, and would take the converted rows for corrupt.
@@ -60,11 +60,12 @@ function migrateSchema(connection: Sqlite.Database): void {
   const version = readPragma(connection, "user_version");
   if (!MIGRATIONS.some(({ from }) => from === version)) return;
   for (const { from, sql } of MIGRATIONS) if (from >= version) connection.exec(sql);
+  connection.pragma(`user_version = ${SCHEMA_VERSION}`);
+  if (!MIGRATIONS.some(({ from, upgradeRecord }) => from >= version && upgradeRecord !== undefined)) return;
   // If an earlier version has left its own migration unfinished, some rows still have the schema that it started from.
   connection.exec(`
     CREATE TABLE IF NOT EXISTS migration AS SELECT ${version} AS from_schema, 0 AS last_id;
-    UPDATE migration SET last_id = 0;
-    PRAGMA user_version = ${SCHEMA_VERSION};`);
+    UPDATE migration SET last_id = 0;`);
 }
 
 /** Goes by row ID and changes no indexed column, so it reads the file once, and a damaged index hides no row from it. */

@@ -16,9 +16,10 @@ export interface Migration {
   /**
    * Returns a record of this version in the current format, so that a node which skips versions rewrites each row once.
    * Undefined if the record is current already, or is in no known format. Equal bytes must give equal results on all
-   * nodes, and the results for two copies of a key must merge to the same bytes in either order.
+   * nodes, and the results for two copies of a key must merge to the same bytes in either order. Absent if the
+   * version has the current records.
    */
-  readonly upgradeRecord: (bytes: Uint8Array) => Uint8Array | undefined;
+  readonly upgradeRecord?: (bytes: Uint8Array) => Uint8Array | undefined;
 }
 
 /** One for each version up to the previous one, oldest first. */
@@ -34,16 +35,24 @@ export const MIGRATIONS: readonly Migration[] = [
     sql: "CREATE TABLE IF NOT EXISTS identity_copy (id INTEGER PRIMARY KEY, identity BLOB NOT NULL) STRICT",
     upgradeRecord: (bytes) => upgradeEarlyRecord(bytes, 6),
   },
+  {
+    from: 7,
+    // The scrub fills the index while the node serves, so the migration needs neither time nor space for it.
+    sql: `CREATE TABLE IF NOT EXISTS bucket_index (
+      id INTEGER PRIMARY KEY, key BLOB NOT NULL UNIQUE, block BLOB NOT NULL
+    ) STRICT`,
+  },
 ];
 
 /**
  * Returns the row with its record in the current format, or `row` itself if it needs no change. A row that fails its
  * checksum stays as it is, so that a new digest does not make it look intact.
- * @param schema the version of the row's file. For an unknown one, the latest migration applies.
+ * @param schema the version of the row's file. For an unknown one, the latest conversion applies.
  */
 export function upgradeRow(row: StoredRow, schema: number, hash: Digester): StoredRow {
-  const { upgradeRecord } = MIGRATIONS.find(({ from }) => from === schema) ?? MIGRATIONS.at(-1)!;
-  const record = upgradeRecord(row.record);
+  const { upgradeRecord } =
+    MIGRATIONS.find(({ from }) => from === schema) ?? MIGRATIONS.findLast((each) => each.upgradeRecord)!;
+  const record = upgradeRecord?.(row.record);
   if (record === undefined || matchingDigest(row, hash) === undefined) return row;
   const digest = hash.md5(record);
   return { ...row, record, digest: isPartial(row) ? toPartialDigest(digest) : digest };

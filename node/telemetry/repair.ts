@@ -86,6 +86,12 @@ export const antiEntropyEvents: EventTable<AntiEntropyEvent, ReturnType<typeof a
       throttleBy: "",
     }),
   },
+  bucket_index_built: {
+    log: ({ durationMs }) => ({
+      level: "info",
+      message: `built the bucket index in ${Math.round(durationMs)} ms; listings no longer read other buckets`,
+    }),
+  },
   scrub_failed: {
     count: ({ failures }) => failures.inc(),
     log: ({ message }) => ({

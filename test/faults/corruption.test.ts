@@ -52,6 +52,7 @@ const DELETED = "deleted";
 const DATABASES = ["data.db", "hints.db"];
 /** What dbstat lists, and the pages that it omits. */
 const STRUCTURES = [
+  "bucket_index",
   "change_log",
   "expiry",
   "freelist",
@@ -65,6 +66,7 @@ const STRUCTURES = [
   "record_lost",
   "record_position",
   "row_count",
+  "sqlite_autoindex_bucket_index_1",
   "sqlite_autoindex_superseded_1",
   "sqlite_schema",
   "superseded",

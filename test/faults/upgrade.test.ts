@@ -23,6 +23,10 @@ describe("faults: a rolling upgrade from commit 2d22a09a", function () {
     const keys = [];
     for await (const key of reader.keys("plain")) keys.push(key);
     expect(keys).to.have.length(WRITERS);
+    // A node of 2d22a09a lacks this route, and a new one must do without such peers.
+    const buckets = await fetch(`http://${node.client}/v1/buckets`, { headers: { connection: "close" } });
+    if (buckets.status !== 404)
+      expect(((await buckets.json()) as { buckets?: string[] }).buckets).to.include("plain");
 
     const redis = openRedis(`redis://${node.redis}`);
     await once(redis, "ready");

@@ -55,6 +55,7 @@ export async function exerciseClientApi(api: ValidatingClient): Promise<void> {
   await api.request(["delete", ITEM], { target: `${range}/2`, status: 204 });
   await api.request(["get", "/v1/kv/{bucket}"], { target: "/v1/kv/documented?limit=1", status: 200 });
   await api.request(["get", "/v1/scan"], { target: "/v1/scan?bucket=documented", status: 200 });
+  await api.request(["get", "/v1/buckets"], { target: "/v1/buckets?limit=1", status: 200 });
   await api.request(["get", "/v1/scan"], { target: "/v1/scan?values=false&limit=1", status: 200 });
   const operations = [
     { op: "get", bucket: "documented", key: "a%2Fb" },
@@ -101,6 +102,7 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
   const ring = (await get("/admin/v1/ring")) as { epoch: number; generation: number };
   await get("/admin/v1/partitions");
   await get("/admin/v1/ring/changes/current");
+  await get("/v1/buckets", "/v1/buckets");
   await get("/v1/scan", "/v1/scan?values=false");
   await get("/v1/kv/{bucket}", "/v1/kv/documented");
   await get(RANGE, range);

@@ -22,6 +22,7 @@ import {
   ClientError,
   ClusterTime,
   KeyPage,
+  BucketPage,
   RangeDeletion,
   RangePage,
   RoutingTableSchema,
@@ -453,17 +454,33 @@ const remove: Operation = {
 };
 
 const AFTER = stringQuery("after", "The `next` cursor from the previous page.");
+const KEY_PREFIX = stringQuery("prefix", "Return only keys that start with these bytes.");
+
+export const LIST_BUCKETS: Operation = {
+  operationId: "listBucketsWithKeys",
+  summary: "List the buckets that have keys",
+  description:
+    "Returns every bucket that has a key or an item, and needs `read` on all buckets. Request pages until " +
+    "`next` is absent. A page may be empty before that, and can repeat a bucket of an earlier one. A " +
+    "bucket can outlast its last key until every replica has the delete.",
+  parameters: [
+    query("limit", "Maximum number of buckets per page. Defaults to 1,000.", { minimum: 1, maximum: 10_000 }),
+    AFTER,
+    R,
+    TIMEOUT,
+  ],
+  responses: { 200: { description: "One page of buckets.", content: json(BucketPage) } },
+};
 
 export const LIST_KEYS: Operation = {
   operationId: "listKeys",
   summary: "List the keys of a bucket",
   description:
-    "Intended for interactive use and small tools, because a complete listing reads every row in " +
-    "the store, whatever the bucket or prefix. Request pages until `next` is absent; a page may " +
-    "be empty before that.",
+    "The cost grows with the bucket, and a prefix saves most of it. Request pages until `next` is " +
+    "absent; a page may be empty before that.",
   parameters: [
     BUCKET,
-    stringQuery("prefix", "Return only keys that start with these bytes."),
+    KEY_PREFIX,
     booleanQuery(
       "include_items",
       "Set to `true` to also list the keys that have only items. A key with items can then appear on several pages.",
@@ -486,6 +503,7 @@ export const SCAN: Operation = {
     "throttle scans, and more than a few parallel segments do not help.",
   parameters: [
     stringQuery("bucket", "The bucket to scan. Defaults to all buckets."),
+    KEY_PREFIX,
     query("limit", "Maximum number of records per page: up to 1,000, or 10,000 without values.", {
       minimum: 1,
       maximum: 10_000,
@@ -508,7 +526,7 @@ const changes: Operation = {
   summary: "Read the change feed of a bucket",
   description:
     "Returns the current state of the keys and items that have changed since the cursor. Without `after` or `start`, " +
-    "the feed begins with every existing one, which scans the entire store. A key can be repeated, and intermediate " +
+    "the feed begins with every existing one. A key can be repeated, and intermediate " +
     "states can be skipped. Apply the pages in order, and keep each `next`, even of an empty page. The first page of " +
     "a new cursor is always empty. After a 503, repeat the request on any node.",
   parameters: [
@@ -653,6 +671,7 @@ const clientApi: Api = {
     "/v1/kv/{bucket}": { get: LIST_KEYS },
     "/v1/items/{bucket}/{key}/{sort}": forItems(keyOperations),
     "/v1/items/{bucket}/{key}": { get: READ_RANGE, delete: deleteRange },
+    "/v1/buckets": { get: LIST_BUCKETS },
     "/v1/scan": { get: SCAN },
     "/v1/changes/{bucket}": { get: changes },
     "/v1/batch": { post: batch },

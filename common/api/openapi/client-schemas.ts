@@ -84,11 +84,22 @@ export const KeyPage = Type.Object(
     keys: Type.Array(Type.String(), {
       description: "Percent-encoded as in a URL path, and ordered by ring position.",
     }),
-    progress: Type.Number({ description: "Fraction of the store scanned so far, from 0 to 1." }),
+    progress: Type.Number({ description: "Fraction of the bucket listed so far, from 0 to 1." }),
     next,
     unreadable,
   },
   { title: "KeyPage" },
+);
+
+export const BucketPage = Type.Object(
+  {
+    buckets: Type.Array(Type.String(), {
+      description: "Percent-encoded as in a URL path, and in no particular order.",
+    }),
+    next,
+    unreadable,
+  },
+  { title: "BucketPage" },
 );
 
 const ScanRecord = Type.Object(

@@ -15,7 +15,7 @@ import { abortAfterFailedSync } from "../sync.ts";
  * Increment this with any change to the SQL below, or to the bytes or the meaning of anything in the tables, and add a
  * migration to node/migrations.
  */
-export const SCHEMA_VERSION = 7;
+export const SCHEMA_VERSION = 8;
 /** Earlier schemas have another data model, so no migration starts from them. */
 export const OLDEST_SCHEMA_VERSION = 5;
 
@@ -127,6 +127,13 @@ const SIDE_TABLES = {
       total INTEGER NOT NULL
     ) STRICT, WITHOUT ROWID;
     ${RECOUNT_ROWS}`,
+  /** See node/core/storage/bucket-index.ts. Not clustered, because inner pages would then hold whole blocks. */
+  bucket_index: `
+    CREATE TABLE bucket_index (
+      id INTEGER PRIMARY KEY,
+      key BLOB NOT NULL UNIQUE,
+      block BLOB NOT NULL
+    ) STRICT;`,
 };
 export type SideTableName = keyof typeof SIDE_TABLES;
 

@@ -3,6 +3,8 @@ import { crc32 } from "node:zlib";
 import type Sqlite from "better-sqlite3";
 import { counterOrigin } from "../../core/counters.ts";
 import {
+  BLOCK_BYTES,
+  type BlockTable,
   type ChangeLogTable,
   type ExpiryEntry,
   type ExpiryTable,
@@ -36,7 +38,7 @@ const POSITION_BYTES = 16;
 const DIGEST_BYTES = 16;
 const EMPTY_BYTES = new Uint8Array(0);
 const ZERO_DIGEST = new Uint8Array(DIGEST_BYTES);
-const NO_OWNERS: readonly string[] = [];
+export const NO_OWNERS: readonly string[] = [];
 
 /**
  * Converts a row from SQLite. A bit flip in a row header changes a column's type, so a blob can come back as
@@ -275,6 +277,57 @@ export class SqliteChangeLogTable implements ChangeLogTable {
   }
 }
 
+/**
+ * The blocks of the bucket index: u16 len(value) · value · zeros · the CRC-32 of the key and all that. The zeros give
+ * most rows one size, so that four fill a page, and SQLite overwrites them in place without rebalancing its pages.
+ */
+export class SqliteBlockTable implements BlockTable {
+  readonly #table: SideTable;
+  readonly #atOrAfter: Sqlite.Statement;
+  readonly #write: Sqlite.Statement;
+  readonly #remove: Sqlite.Statement;
+  readonly #clear: Sqlite.Statement;
+  /** Reused for every write, because SQLite copies what it is given. */
+  #buffer = Buffer.alloc(0);
+
+  constructor(connection: Sqlite.Database, table: SideTable) {
+    this.#table = table;
+    this.#atOrAfter = connection
+      .prepare("SELECT key, block FROM bucket_index WHERE key >= ? ORDER BY key LIMIT 1")
+      .raw(true);
+    this.#write = connection.prepare(
+      "INSERT INTO bucket_index (key, block) VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET block = excluded.block",
+    );
+    this.#remove = connection.prepare("DELETE FROM bucket_index WHERE key = ?");
+    this.#clear = connection.prepare("DELETE FROM bucket_index");
+  }
+
+  atOrAfter(from: Uint8Array): ReturnType<BlockTable["atOrAfter"]> {
+    const [key, stored] = (this.#table.run(() => this.#atOrAfter.get(from), undefined) ?? []) as unknown[];
+    if (!isBytes(key)) return undefined;
+    const block = verifyCrc(stored, crc32(key));
+    if (block === undefined || block.length < 2) return undefined;
+    return { key, value: block.subarray(2, 2 + ((block[0]! << 8) | block[1]!)) };
+  }
+
+  write(key: Uint8Array, value: Uint8Array): void {
+    const end = 2 + Math.max(value.length, BLOCK_BYTES - key.length);
+    if (this.#buffer.length < end + CRC_BYTES) this.#buffer = Buffer.alloc(end + CRC_BYTES);
+    const stored = this.#buffer.subarray(0, end + CRC_BYTES).fill(0, 2 + value.length);
+    stored.set(value, stored.writeUInt16BE(value.length));
+    stored.writeUInt32BE(crc32(stored.subarray(0, end), crc32(key)), end);
+    this.#table.run(() => this.#write.run(key, stored), undefined);
+  }
+
+  remove(key: Uint8Array): void {
+    this.#table.run(() => this.#remove.run(key), undefined);
+  }
+
+  clear(): void {
+    this.#table.run(() => this.#clear.run(), undefined);
+  }
+}
+
 /** The number of rows of each kind (ROW_KIND in schema.ts), updated in the same transactions as the rows. */
 export class SqliteRowCounts {
   readonly #connection: Sqlite.Database;
@@ -328,10 +381,10 @@ function withCrc(bytes: Uint8Array): Buffer {
   return stored;
 }
 
-function verifyCrc(stored: unknown): Uint8Array | undefined {
+function verifyCrc(stored: unknown, initialCrc = 0): Uint8Array | undefined {
   if (!Buffer.isBuffer(stored) || stored.length < CRC_BYTES) return undefined;
   const bytes = stored.subarray(0, -CRC_BYTES);
-  return crc32(bytes) === stored.readUInt32BE(bytes.length) ? bytes : undefined;
+  return crc32(bytes, initialCrc) === stored.readUInt32BE(bytes.length) ? bytes : undefined;
 }
 
 /** The file of a table that cannot be repaired in place. */

@@ -163,8 +163,11 @@ export interface PageRequest {
   /** For parallel scans, selects one of `of` equal segments of the hash space, numbered from 0. */
   readonly segment?: { readonly index: number; readonly of: number } | undefined;
   readonly limit: number;
-  /** "metadata" returns the siblings without their values. "names" returns no siblings, and "keys" also omits items. */
-  readonly projection: "keys" | "names" | "metadata" | "records";
+  /**
+   * "metadata" returns the siblings without their values. "names" returns no siblings, and "keys" also omits items.
+   * "buckets" returns only the names of all buckets, and has cursors of its own (scan/buckets.ts).
+   */
+  readonly projection: "buckets" | "keys" | "names" | "metadata" | "records";
   readonly options: RequestOptions;
   /** See `ClientRequest`. */
   readonly reservation?: Reservation | undefined;

@@ -156,6 +156,7 @@ export type AntiEntropyEvent =
     }
   /** An exchange found Merkle tree blocks whose root did not match their leaves, and they were rewritten. */
   | { readonly kind: "tree_roots_rebuilt"; readonly blocks: number }
+  | { readonly kind: "bucket_index_built"; readonly durationMs: number }
   | { readonly kind: "scrub_failed"; readonly message: string }
   | { readonly kind: "corrupt_rows_repaired"; readonly rows: number }
   | { readonly kind: "corrupt_rows_repair_failed"; readonly peerId: string; readonly reason: string }

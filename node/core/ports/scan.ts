@@ -74,8 +74,23 @@ export const rangeQueryCodec = struct({
 });
 export type RangeQuery = TypeOf<typeof rangeQueryCodec>;
 
+/** Selects the buckets that have a value on the owner. The result has one row for each, without a key. */
+export const bucketsQueryCodec = struct({
+  // Those for which the coordinator counts this owner.
+  partitions: list(varint, MAX_RANGES),
+  // An index key (storage/bucket-index.ts), or empty.
+  after: name,
+  // The coordinator's cluster time.
+  nowMs: varint,
+  maxRows: varint,
+});
+export type BucketsQuery = TypeOf<typeof bucketsQueryCodec>;
+
+export type ListQuery = PageQuery | RangeQuery | BucketsQuery;
+
 /** The partitions that a query reads, in a ring with `count` of them. */
-export function partitionsIn(query: PageQuery | RangeQuery, count: number, hash: Digester): number[] {
+export function partitionsIn(query: ListQuery, count: number, hash: Digester): readonly number[] {
+  if ("partitions" in query) return query.partitions;
   // All items of a collection are in one partition.
   if (!("ranges" in query))
     return [partitionOf(positionOf({ bucket: ITEM_BUCKET, key: query.from }, hash), count)];
@@ -104,7 +119,7 @@ export const pageReadCodec = oneOf(
       kind: literal("read"),
       // In the order of the query. A scan includes deleted and expired records.
       rows: list(rowCodec, Infinity),
-      // If the result is truncated, the position or stored key up to which it is complete.
+      // If the result is truncated, the position, stored key or index key up to which it is complete.
       through: optional(name),
       // The positions of the rows that failed verification.
       corrupt: list(md5, Infinity),

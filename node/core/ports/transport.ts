@@ -17,8 +17,8 @@ export type PeerEvent =
  */
 export interface Transport {
   /**
-   * Queues a message. Returns false without sending it if the peer is disconnected or its send window is
-   * full.
+   * Queues a message. Returns false without sending it if the peer is disconnected, its send window is
+   * full, or its version lacks the endpoint.
    */
   send(to: NodeId, message: Uint8Array, priority: Priority): boolean;
   isConnected(peer: NodeId): boolean;

@@ -332,6 +332,12 @@ export function partitionOf(position: Uint8Array, partitionCount: number): numbe
   return Math.floor((((position[0]! << 8) | position[1]!) * partitionCount) / 65_536);
 }
 
+/** Maps a position to its fraction of the hash space, from 0 to 1. */
+export function toFraction(position: Uint8Array): number {
+  const top = ((position[0]! << 24) | (position[1]! << 16) | (position[2]! << 8) | position[3]!) >>> 0;
+  return top / 2 ** 32;
+}
+
 /**
  * Returns the last position of one of `shards` equal slices of the ring, numbered from 0. Shard −1 yields the
  * all-zero position, which precedes all keys because no key is known to hash to it. `shards` is at most

@@ -57,7 +57,7 @@ export type LinkChannel = "foreground" | "bulk";
  * Increment this with any change to the bytes or the meaning of a message or of a record. Keep speaking the earlier versions
  * down to OLDEST_PROTOCOL_VERSION, so that a cluster can be upgraded one node at a time.
  */
-export const PROTOCOL_VERSION = 4;
+export const PROTOCOL_VERSION = 5;
 /** It has the messages of version 4, but was also announced with other records (node/migrations/protocol-3.ts). */
 export const OLDEST_PROTOCOL_VERSION = 3;
 export const AUTH_HMAC_SHA256 = "hmac-sha256";

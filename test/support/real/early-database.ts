@@ -56,6 +56,7 @@ export function writeEarlyDatabase(path: string, schema: 5 | 6, rows: Iterable<S
   commit();
   database.close();
   const connection = new Sqlite(path);
+  connection.exec("DROP TABLE bucket_index");
   if (schema === 5) connection.exec("DROP INDEX record_lost; DROP TABLE identity_copy");
   connection.pragma(`user_version = ${schema}`);
   connection.close();

@@ -121,6 +121,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
   });
   localRead: (query: ReplicaQuery) => Promise<ReplicaRead> = async () => ({ kind: "not_found" });
   readPage: (query: PageQuery) => Promise<PageRead> = async () => emptyPage;
+  readBuckets = async (): Promise<PageRead> => emptyPage;
   readRange: (query: RangeQuery) => Promise<PageRead> = async () => emptyPage;
   readonly storedRecords: IncomingRecord[] = [];
   readonly hintMarkers: HintMarker[] = [];

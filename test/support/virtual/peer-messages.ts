@@ -28,6 +28,26 @@ export async function servedEndpoints(): Promise<Map<number, Endpoint<unknown, u
 /** Requests and responses of the endpoints that the simulator calls rarely or never. */
 const EXAMPLES: Partial<Record<EndpointName, readonly [request: unknown, response: unknown]>> = {
   "admin.query": [{ query: "status" }, { result: { state: "serving" } }],
+  buckets: [
+    {
+      ringVersion: { generation: 0, epoch: 2 },
+      body: { partitions: [0, 200], after: Uint8Array.of(1, 97), nowMs: 1_700_000_000_000, maxRows: 1_000 },
+    },
+    {
+      kind: "read",
+      rows: [
+        {
+          position: new Uint8Array(16).fill(7),
+          digest: new Uint8Array(16),
+          bucket: Uint8Array.of(98),
+          key: new Uint8Array(0),
+        },
+      ],
+      through: Uint8Array.of(1, 98, 255),
+      corrupt: [],
+      lost: [],
+    },
+  ],
   "conditional.fence": [
     { generation: 0, epoch: 2, ballot: { generation: 0, epoch: 2, counter: 300, member: 1 } },
     true,

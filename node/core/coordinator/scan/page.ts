@@ -1,20 +1,15 @@
-import { compareBytes, toLatin1 } from "../../codec/bytes.ts";
+import { compareBytes, toLatin1, tryDecode } from "../../codec/bytes.ts";
 import { isError } from "../../errors.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { PageStore } from "../../ports/node-store.ts";
 import { readError } from "../../ports/replica-store.ts";
-import {
-  type PageQuery,
-  type PageRead,
-  type PageRow,
-  type RangeQuery,
-  partitionsIn,
-} from "../../ports/scan.ts";
+import { type ListQuery, type PageRead, type PageRow, partitionsIn } from "../../ports/scan.ts";
 import type { Endpoint } from "../../rpc/endpoint.ts";
 import { type FencedRequest, isRingOutdated, type OutdatedRing } from "../../rpc/replica-endpoints.ts";
-import { isDecodable } from "../../storage/undecodable.ts";
+import { decodeFully } from "../../storage/rows.ts";
 import { EncodedRecord } from "../../version/context.ts";
 import { kindOf, visibleLifetimes } from "../../version/kind.ts";
+import type { KeyRecord } from "../../version/record.ts";
 import {
   beforeDeadline,
   type CoordinatorDeps,
@@ -85,6 +80,15 @@ const MAX_LISTED_BYTES = 16 * MAX_PAGE_BYTES;
 const MAX_CONCURRENT_GETS = 16;
 /** A page yields to the event loop after running for this long. */
 const TIME_SLICE_MS = 2;
+
+/** A record that is decoded only once. The constructor throws MalformedBytes. */
+class DecodedRecord extends EncodedRecord {
+  readonly #record = decodeFully(this.bytes);
+
+  override decode(): KeyRecord {
+    return this.#record;
+  }
+}
 
 class PageScan {
   readonly #source: PageSource;
@@ -182,7 +186,10 @@ class PageScan {
     this.#sliceStartMs = this.#deps.clock.monotonicMs();
     for (let i = 0; i < rows.length; i += MAX_CONCURRENT_GETS) {
       const batch = rows.slice(i, i + MAX_CONCURRENT_GETS);
-      const found = await Promise.all(batch.map((row) => this.#resolveRecord(row, plan)));
+      const agreed = batch.map(({ record }) => record && tryDecode(() => new DecodedRecord(record)));
+      const found = agreed.includes(undefined)
+        ? await Promise.all(batch.map(async (row, j) => agreed[j] ?? this.#reread(row, plan)))
+        : agreed;
       for (const [j, row] of batch.entries()) {
         const record = found[j];
         if (isError(record)) return record;
@@ -198,8 +205,7 @@ class PageScan {
   }
 
   /** Returns undefined if no replica has the key, or if it is lost or undecodable. */
-  async #resolveRecord({ bucket, key, record }: MergedRow, plan: RequestPlan) {
-    if (record !== undefined && isDecodable(record)) return new EncodedRecord(record);
+  async #reread({ bucket, key }: MergedRow, plan: RequestPlan) {
     this.#deps.observer.event({ kind: "scan_record_reread" });
     const timeLeftMs = plan.deadlineMs - this.#deps.clock.monotonicMs();
     // PR = R, because fallback nodes do not count here either.
@@ -270,7 +276,7 @@ interface OwnerQuery<Query> {
   readonly timeoutMs: number;
 }
 
-export async function queryOwner<Query extends PageQuery | RangeQuery>(
+export async function queryOwner<Query extends ListQuery>(
   node: NodeId,
   { endpoint, query, readLocally, timeoutMs }: OwnerQuery<Query>,
   plan: RequestPlan,
@@ -342,8 +348,8 @@ export function mergeLists(
   const next = lists.map(() => 0);
   for (;;) {
     let same: PageRow[] = [];
-    for (const [i, { rows }] of lists.entries()) {
-      const row = rows[next[i]!];
+    for (let i = 0; i < lists.length; i++) {
+      const row = lists[i]!.rows[next[i]!];
       if (row === undefined) continue;
       const order = same.length === 0 ? 0 : compare(row[cursor], same[0]![cursor]);
       if (order < 0) same = [row];
@@ -351,7 +357,7 @@ export function mergeLists(
     }
     const [first] = same;
     if (first === undefined || compare(first[cursor], end) > 0) return merged;
-    for (const [i, { rows }] of lists.entries()) if (same.includes(rows[next[i]!]!)) next[i]! += 1;
+    for (let i = 0; i < lists.length; i++) if (same.includes(lists[i]!.rows[next[i]!]!)) next[i]! += 1;
     const { position, bucket, key, digest } = first;
     const isAgreed = same.length >= r && same.every((row) => compareBytes(row.digest, digest) === 0);
     const record = isAgreed ? same.find((row) => row.record !== undefined)?.record : undefined;

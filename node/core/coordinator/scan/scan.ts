@@ -7,7 +7,7 @@ import {
   type PageRange,
   type PageRow,
 } from "../../ports/scan.ts";
-import { endOfShard, partitionOf } from "../../ring/ring.ts";
+import { endOfShard, partitionOf, toFraction } from "../../ring/ring.ts";
 import { PAGE } from "../../rpc/replica-endpoints.ts";
 import { orderNodes, remainingMs, type RequestPlan } from "../quorum/plan.ts";
 import type { ReadDeps } from "../quorum/read.ts";
@@ -29,16 +29,27 @@ export function readScanPage(request: PageRequest, deps: PageDeps & ReadDeps): P
   const through = endOfShard(segment.index, segment.of);
   const content = projection === "records" ? projection : "metadata";
   const filter = { bucket, prefix, withItems: projection !== "keys" };
+  const start = request.after ?? endOfShard(segment.index - 1, segment.of);
+  const widthOf = ({ after, maxRows }: Pick<PageSpan, "after" | "maxRows">): number => {
+    const [found, passed] = [request.limit - maxRows, toFraction(after) - toFraction(start)];
+    if (found > 0) return (SPARE_WIDTH * passed * maxRows) / found;
+    // A scan that needs a second page is probably dense, so such a page tries a single partition first.
+    return request.after !== undefined && after === start ? 0 : 1;
+  };
   const source: PageSource = {
     order: POSITION_ORDER,
-    after: request.after ?? endOfShard(segment.index - 1, segment.of),
+    after: start,
     through,
     planKey: anyKey,
     maxRounds: 4,
-    list: (span, plan) => queryOwners({ ...span, ...filter, through, content }, plan, deps),
+    list: (span, plan) =>
+      queryOwners({ ...span, ...filter, through, content, width: widthOf(span) }, plan, deps),
   };
   return readPage(source, request, deps);
 }
+
+/** A round covers this many times the width in which it expects to fill the page. */
+const SPARE_WIDTH = 1.25;
 
 export const POSITION_ORDER: RowOrder = { cursor: "position", compare: compareBytes };
 
@@ -60,7 +71,7 @@ export function roundPosition(page: Record<"after" | "last" | "end", Uint8Array>
 }
 
 /** A placeholder for planning, since R and the deadline are the same for every key. */
-const anyKey: BucketKey = { bucket: new Uint8Array(0), key: new Uint8Array(0) };
+export const anyKey: BucketKey = { bucket: new Uint8Array(0), key: new Uint8Array(0) };
 
 /** The range to read: after < position <= through. */
 interface PageSpan extends Pick<PageQuery, "bucket" | "prefix" | "withItems"> {
@@ -68,6 +79,11 @@ interface PageSpan extends Pick<PageQuery, "bucket" | "prefix" | "withItems"> {
   readonly through: Uint8Array;
   readonly content: PageContent;
   readonly maxRows: number;
+  /**
+   * The fraction of the ring to query, which is rounded up to whole partitions. The owners of those beyond the end of
+   * the page would read their rows in vain. Default: 1.
+   */
+  readonly width?: number;
 }
 
 /** The intersection of one partition with the span. */
@@ -132,7 +148,11 @@ export async function queryOwners(span: PageSpan, plan: RequestPlan, deps: PageD
     : { ...resolved, complete };
 }
 
-function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps: PageDeps): PartitionSpan[] {
+function splitByPartition(
+  { after, through, width = 1 }: PageSpan,
+  plan: RequestPlan,
+  deps: PageDeps,
+): PartitionSpan[] {
   const { partitions } = plan.ring.parameters;
   const spans: PartitionSpan[] = [];
   const nodes = new Set<NodeId>();
@@ -149,6 +169,7 @@ function splitByPartition({ after, through }: PageSpan, plan: RequestPlan, deps:
     const until = compareBytes(end, through) < 0 ? end : through;
     spans.push({ after: from, through: until, candidates, responded: 0, hasContent: false });
     from = until;
+    if (toFraction(until) - toFraction(after) >= width) break;
   }
   return spans;
 }

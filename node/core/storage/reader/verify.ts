@@ -12,6 +12,7 @@ import { stepTimer } from "../../scheduling.ts";
 import { isCollectable } from "../../version/gc.ts";
 import { successorOf } from "../../version/item-name.ts";
 import type { KeyRecord } from "../../version/record.ts";
+import { BucketIndexReader } from "../bucket-index.ts";
 import { blockOf, leafLowerBound, HASH_BYTES, leafOf, LEAVES_PER_BLOCK, xorHash } from "../merkle/leaves.ts";
 import { TreeReader } from "../merkle/tree.ts";
 import { checkRow, itemIndexKey } from "../rows.ts";
@@ -21,7 +22,7 @@ import { listByPosition, listInFileOrder, type ListingDeps } from "./listing.ts"
 
 /**
  * Performs one step of the scrub. It verifies rows against their digests, leaves against their rows, blocks
- * against their leaves, and the expiry and item indexes against the rows. That finds corrupt rows that no request reads,
+ * against their leaves, and the expiry, item and bucket indexes against the rows. That finds corrupt rows that no request reads,
  * and also lost rows, because their leaf still includes them.
  *
  * A leaf is verified by the step that passes its end, so each pass verifies every leaf once regardless of
@@ -47,7 +48,8 @@ export function verifyRows({ after, maxRows }: VerifyQuery, deps: ListingDeps): 
   const invalidLeaves = [...invalid].sort((a, b) => a - b);
   const spurious = indexCheck.spuriousCandidates(from, next ?? end, maxRows);
   const misindexed = [...indexCheck.misindexed, ...spurious];
-  return { kind: "read", rowsChecked, corrupt, invalidLeaves, misindexed, next };
+  const { needsBucketIndex } = indexCheck;
+  return { kind: "read", rowsChecked, corrupt, invalidLeaves, misindexed, needsBucketIndex, next };
 }
 
 /** Verifies rows in file order: against their digests, and that the indexes list them. */
@@ -61,6 +63,7 @@ export function verifyFileRows(query: FileQuery, deps: ListingDeps): VerifyFileR
     corrupt,
     invalidLeaves: [...new Set(misplaced)].sort((a, b) => a - b),
     misindexed: indexCheck.misindexed,
+    needsBucketIndex: indexCheck.needsBucketIndex,
     nextId: rowsChecked < rows.length ? rows[rowsChecked - 1]!.id : nextId,
     lastId,
   };
@@ -162,17 +165,20 @@ function sumsByBlock(rows: readonly RowDigest[]): Map<number, Map<number, LeafSu
 }
 
 /**
- * Verifies the expiry index (storage/writer/gc.ts) and the item index against the rows of one scrub step. False
- * positives, such as renewed rows, are harmless because the writer rechecks each one.
+ * Verifies the expiry index (storage/writer/gc.ts), the item index and the bucket index against the rows of one scrub
+ * step. False positives in `misindexed`, such as renewed rows, are harmless because the writer rechecks each one.
  */
 class IndexCheck {
   /** The rows that an index does not list. */
   readonly misindexed: Uint8Array[] = [];
+  needsBucketIndex = false;
   readonly #data: Database;
+  readonly #bucketIndex: BucketIndexReader;
   readonly #collectable = new Set<string>();
 
   constructor(data: Database) {
     this.#data = data;
+    this.#bucketIndex = new BucketIndexReader(data.bucketIndex);
   }
 
   /** Checks a row that has passed verification. */
@@ -183,6 +189,7 @@ class IndexCheck {
     const lacksExpiry =
       minutes.length > 0 && !minutes.some((minute) => this.#data.expiry.has({ minute, position }));
     if (lacksExpiry || this.#lacksItem(itemIndexKey(row))) this.misindexed.push(position);
+    this.needsBucketIndex ||= !this.#bucketIndex.has(row);
   }
 
   #lacksItem(key: Uint8Array | undefined): boolean {

@@ -10,9 +10,10 @@ import {
   type StoreIdentity,
 } from "../../../../node/core/ports/database.ts";
 import type { RowDigest } from "../../../../node/core/ports/replica-store.ts";
-import { isLossMarker, isPlaceholder } from "../../../../node/core/storage/rows.ts";
+import { isHintMarker, isLossMarker, isPlaceholder } from "../../../../node/core/storage/rows.ts";
 import { countHintsIn, countTombstonesIn, itemKeysIn } from "./row-counts.ts";
 import type { SeededRandom } from "../../seeded-random.ts";
+import { SimulatedBlockTable } from "./simulated-block-table.ts";
 import { SimulatedChangeLog } from "./simulated-change-log.ts";
 import {
   applyTo,
@@ -49,6 +50,7 @@ export class SimulatedDatabase implements Database {
   readonly expiry: SimulatedExpiryIndex;
   readonly superseded: SimulatedSupersededLog;
   readonly changeLog: SimulatedChangeLog;
+  readonly bucketIndex: SimulatedBlockTable;
   readonly #file: DatabaseFile;
   readonly #disk: SimulatedDisk;
   readonly #thread: SimulatedThread;
@@ -81,6 +83,7 @@ export class SimulatedDatabase implements Database {
     this.expiry = new SimulatedExpiryIndex(this.tree);
     this.superseded = new SimulatedSupersededLog(this.tree);
     this.changeLog = new SimulatedChangeLog(this.tree);
+    this.bucketIndex = new SimulatedBlockTable(this.tree);
   }
 
   begin(): void {
@@ -132,6 +135,11 @@ export class SimulatedDatabase implements Database {
     return this.#find(toRowKey(position));
   }
 
+  /** Leaves every row to `read`, which takes the time and injects the failures. */
+  readSmall(): StoredRow[] {
+    return [];
+  }
+
   positionInRow(position: Uint8Array): Uint8Array | undefined {
     return this.#find(toRowKey(position))?.position;
   }
@@ -178,6 +186,10 @@ export class SimulatedDatabase implements Database {
 
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
     return this.digests(after, before, limit).map(({ position }) => position);
+  }
+
+  hintsWithRecords(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
+    return listHintsWithRecords(this.#view(), after, before).slice(0, limit);
   }
 
   recordBytes(position: Uint8Array): number {
@@ -306,6 +318,7 @@ export class SimulatedReaderDatabase implements Database {
   readonly expiry: SimulatedExpiryIndex;
   readonly superseded: SimulatedSupersededLog;
   readonly changeLog: SimulatedChangeLog;
+  readonly bucketIndex: SimulatedBlockTable;
   readonly #file: DatabaseFile;
   readonly #thread: SimulatedThread;
 
@@ -314,6 +327,7 @@ export class SimulatedReaderDatabase implements Database {
     this.expiry = new SimulatedExpiryIndex(this.tree);
     this.superseded = new SimulatedSupersededLog(this.tree);
     this.changeLog = new SimulatedChangeLog(this.tree);
+    this.bucketIndex = new SimulatedBlockTable(this.tree);
     this.#file = file;
     this.#thread = thread;
   }
@@ -328,6 +342,11 @@ export class SimulatedReaderDatabase implements Database {
     this.#thread.spend(0.005);
     injectReadFailure(this.#file);
     return this.#file.rows.get(toRowKey(position));
+  }
+
+  /** Leaves every row to `read`, which takes the time and injects the failures. */
+  readSmall(): StoredRow[] {
+    return [];
   }
 
   positionInRow(position: Uint8Array): Uint8Array | undefined {
@@ -362,6 +381,10 @@ export class SimulatedReaderDatabase implements Database {
 
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
     return this.digests(after, before, limit).map(({ position }) => position);
+  }
+
+  hintsWithRecords(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
+    return listHintsWithRecords(this.#file.rows, after, before).slice(0, limit);
   }
 
   recordBytes(position: Uint8Array): number {
@@ -515,6 +538,18 @@ function copyRow(row: StoredRow): StoredRow {
     localActor: row.localActor.slice(),
     hintFor: [...row.hintFor],
   };
+}
+
+function listHintsWithRecords(
+  rows: ReadonlyMap<string, StoredRow>,
+  after: Uint8Array,
+  before: Uint8Array,
+): Uint8Array[] {
+  return positionsBetween(
+    [...rows.values()].filter((row) => !isHintMarker(row)),
+    after,
+    before,
+  );
 }
 
 function positionsBetween(rows: readonly StoredRow[], after: Uint8Array, before: Uint8Array): Uint8Array[] {

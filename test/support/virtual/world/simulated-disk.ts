@@ -1,6 +1,7 @@
 import type { StoredRow, StoreIdentity } from "../../../../node/core/ports/database.ts";
 import type { Digester } from "../../../../node/core/ports/runtime.ts";
 import type { SeededRandom } from "../../seeded-random.ts";
+import { BUCKET_INDEX } from "./simulated-block-table.ts";
 import { CHANGE_LOG } from "./simulated-change-log.ts";
 import { IDENTITY, type TreeByName, type TreeChangesByName, type TreePart } from "./simulated-tree.ts";
 
@@ -53,6 +54,17 @@ export class DatabaseFile {
 
   get tree(): TreeByName {
     return this.#tree;
+  }
+
+  /** The rows of the bucket index, by their keys in Latin-1. A row that fails its checksum counts as missing. */
+  get indexBlocks(): ReadonlyMap<string, Uint8Array> {
+    const part = this.#tree.get(BUCKET_INDEX);
+    return part?.kind === "bucket_index" ? part.blocks : new Map();
+  }
+
+  set indexBlocks(blocks: ReadonlyMap<string, Uint8Array>) {
+    this.#tree.set(BUCKET_INDEX, { kind: "bucket_index", blocks });
+    this.#revision += 1;
   }
 
   /** Incremented on every change to the rows or the tree. */

@@ -23,7 +23,9 @@ export type TreePart =
   /** Likewise, the log of superseded writes. */
   | { readonly kind: "superseded"; readonly tail: Uint8Array; readonly pages: readonly SupersededPage[] }
   /** Likewise, the change logs: the rows of each bucket, by offset. */
-  | { readonly kind: "change_log"; readonly logs: ReadonlyMap<string, ReadonlyMap<number, Uint8Array>> };
+  | { readonly kind: "change_log"; readonly logs: ReadonlyMap<string, ReadonlyMap<number, Uint8Array>> }
+  /** Likewise, the blocks of the bucket index, by their keys in Latin-1. */
+  | { readonly kind: "bucket_index"; readonly blocks: ReadonlyMap<string, Uint8Array> };
 
 export type TreeByName = ReadonlyMap<string, TreePart>;
 /** Undefined marks a deleted part. */

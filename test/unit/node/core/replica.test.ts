@@ -53,7 +53,11 @@ class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
         },
       },
       store: this as unknown as ReplicaStore,
-      pages: { readPage: async () => emptyPage, readRange: async () => emptyPage },
+      pages: {
+        readPage: async () => emptyPage,
+        readRange: async () => emptyPage,
+        readBuckets: async () => emptyPage,
+      },
       observer: { event: (event) => void this.events.push(event) },
       countsForQuorum: () => this.countsForQuorum,
       onCorrupt: () => undefined,

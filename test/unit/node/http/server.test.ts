@@ -137,9 +137,9 @@ describe("client port", () => {
       "after=abc",
       `after=${token}&segment=1&segments=2`,
       "w=2",
-      "prefix=a",
     ])
       expect(await errorFor(`/v1/scan?${query}`), query).to.equal("invalid_query");
+    expect(await errorFor(`/v1/buckets?after=${token}`), "the cursor of a scan").to.equal("invalid_query");
     expect(await errorFor("/v1/scan?bucket=")).to.equal("invalid_bucket");
     expect(await errorFor("/v1/scan?r=8")).to.equal("invalid_quorum");
     expect(await errorFor("/v1/kv/%zz?limit=5")).to.equal("invalid_bucket");

@@ -45,6 +45,7 @@ const REQUEST_KINDS: Readonly<Record<string, (headers: string[]) => string>> = {
     "Transfer-Encoding: chunked\r\n\r\n1\r\nv\r\n0\r\n\r\n",
   "a key listing": (headers) => request("GET", "/v1/kv/other", headers),
   "a scan of a bucket": (headers) => request("GET", "/v1/scan?bucket=other", headers),
+  "a listing of the buckets": (headers) => request("GET", "/v1/buckets", headers),
   "a scan of all buckets": (headers) => request("GET", "/v1/scan?values=false", headers),
 };
 

@@ -11,6 +11,7 @@ import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { FRAME, linkFrame } from "../../../../../node/core/rpc/frames.ts";
 import { encodeHello, type Hello } from "../../../../../node/core/rpc/handshake.ts";
+import { ENDPOINT_IDS } from "../../../../../node/core/rpc/endpoint.ts";
 import * as exchange from "../../../../../node/core/rpc/handshake.ts";
 import { certificate } from "../../../../support/certificates.ts";
 import { FakeClock } from "../../../fake-clock.ts";
@@ -96,9 +97,29 @@ describe("peer handshake", () => {
         rejection: {
           code: "protocol",
           reason:
-            "no common protocol version: this node supports 3–4, you support 7–9; this node must be upgraded",
+            "no common protocol version: this node supports 3–5, you support 7–9; this node must be upgraded",
         },
       },
+    ]);
+  });
+
+  it("sends a peer no request that its protocol lacks", async () => {
+    const node = await startNode();
+    const sent = [];
+    for (const protocol of [3, 4, 5]) {
+      const id = newNodeId();
+      const { rawSocket } = await handshakeManually(node, id, "first", protocol);
+      sent.push(
+        [ENDPOINT_IDS.page, ENDPOINT_IDS.buckets].map((kind) =>
+          node.transport.send(id, Uint8Array.of(kind), "foreground"),
+        ),
+      );
+      rawSocket.destroy();
+    }
+    expect(sent).to.deep.equal([
+      [true, false],
+      [true, false],
+      [true, true],
     ]);
   });
 
@@ -319,9 +340,9 @@ function parse(bytes: Uint8Array): exchange.HandshakeMessage[] {
 }
 
 /** Performs the handshake manually with the correct secret, and returns the socket for the test to use. */
-async function handshakeManually(node: TestNode, nodeId: NodeId, incarnation: string) {
+async function handshakeManually(node: TestNode, nodeId: NodeId, incarnation: string, maxProtocol = 3) {
   const { socket, received } = await openTls(node.transport.listening);
-  const ownHello = encodeHello(hello(nodeId, incarnation));
+  const ownHello = encodeHello({ ...hello(nodeId, incarnation), maxProtocol });
   socket.write(exchange.helloMessage(ownHello));
   await until("its hello and proof", () => parse(received()).length === 2);
   const nodeHello = parse(received())[0];

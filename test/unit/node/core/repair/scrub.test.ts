@@ -50,6 +50,7 @@ class ScrubHarness {
           corrupt: [],
           invalidLeaves: [],
           misindexed: [],
+          needsBucketIndex: false,
         } as const;
         return Promise.resolve({ ...findings, nextId: afterId + rowsChecked, lastId });
       },
@@ -104,6 +105,7 @@ function read(overrides: Partial<VerifyRead & { kind: "read" }>): VerifyRead {
     corrupt: [],
     invalidLeaves: [],
     misindexed: [],
+    needsBucketIndex: false,
     next: undefined,
     ...overrides,
   };

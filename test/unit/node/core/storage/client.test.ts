@@ -348,6 +348,7 @@ describe("ThrottledPageStore", () => {
       store: {
         readPage: () => new Promise((resolve) => pageReads.push(resolve)),
         readRange: () => new Promise(() => {}),
+        readBuckets: () => new Promise(() => {}),
       },
     });
     const statuses: string[] = [];

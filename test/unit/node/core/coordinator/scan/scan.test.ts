@@ -13,7 +13,7 @@ import type { CoordinatedWrite } from "../../../../../../node/core/ports/replica
 import type { PageRow } from "../../../../../../node/core/ports/scan.ts";
 import { positionOf as positionOfKey } from "../../../../../../node/core/ring/ring.ts";
 import { PAGE } from "../../../../../../node/core/rpc/replica-endpoints.ts";
-import { readLocalPage } from "../../../../../../node/core/storage/reader/reader.ts";
+import { readLocalPage } from "../../../../../../node/core/storage/reader/page.ts";
 import { applyCoordinated } from "../../../../../../node/core/storage/writer/apply.ts";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { merge } from "../../../../../../node/core/version/record.ts";

@@ -3,7 +3,7 @@ import { md5Digester as hash } from "../../../../../../node/adapters/runtime.ts"
 import type { StoredRow } from "../../../../../../node/core/ports/database.ts";
 import type { PageQuery } from "../../../../../../node/core/ports/scan.ts";
 import { endOfShard, positionOf } from "../../../../../../node/core/ring/ring.ts";
-import { readLocalPage } from "../../../../../../node/core/storage/reader/reader.ts";
+import { readLocalPage } from "../../../../../../node/core/storage/reader/page.ts";
 import { applyCoordinated } from "../../../../../../node/core/storage/writer/apply.ts";
 import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { ActorAllocator } from "../../../../../../node/core/version/vector-clock.ts";
