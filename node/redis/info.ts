@@ -3,7 +3,7 @@ import type { Principal } from "../core/auth/acl.ts";
 import { ownExpiryMs } from "../core/version/lifetime.ts";
 import { toKeyword } from "./commands/command.ts";
 import { scanAll } from "./commands/scan.ts";
-import { BUCKETS, Keyspace, type RedisBackend } from "./keyspace.ts";
+import { BUCKETS, type KeyPage, Keyspace, type RedisBackend } from "./keyspace.ts";
 import { RedisError } from "./resp.ts";
 import { REDIS_VERSION } from "./session.ts";
 
@@ -28,7 +28,7 @@ interface DatabaseCount {
 }
 
 const ALL_SECTIONS: ReadonlySet<string> = new Set(["DEFAULT", "ALL", "EVERYTHING"]);
-/** A count scans the entire store, so the pause after it is this many times its duration. */
+/** A count scans all databases, so the pause after it is this many times its duration. */
 const RECOUNT_PAUSE_FACTOR = 50;
 /** How long the INFO that starts a count waits for it. */
 const COUNT_WAIT_MS = 500;
@@ -132,21 +132,20 @@ export class ServerInfo {
     this.#recountAtMs = Infinity;
     const databases = BUCKETS.map(() => ({ keys: 0, expires: 0, ttlSumMs: 0 }));
     try {
-      const { hasGap } = await scanAll(
-        new Keyspace(node, 0, user),
-        async ({ records }) => {
-          for (const { bucket, siblings } of records) {
-            const count = databases[BUCKETS.findIndex((each) => each.equals(bucket))];
-            if (count === undefined) continue;
+      let hasGap = false;
+      for (const [database, count] of databases.entries()) {
+        const visit = async ({ records }: KeyPage): Promise<void> => {
+          for (const { siblings } of records) {
             count.keys += 1;
             const expiresAtMs = ownExpiryMs(siblings[0]!.lifetime);
             if (expiresAtMs === Infinity) continue;
             count.expires += 1;
             count.ttlSumMs += Math.max(0, expiresAtMs - node.nowMs());
           }
-        },
-        { allBuckets: true, projection: "metadata" },
-      );
+        };
+        const scanned = await scanAll(new Keyspace(node, database, user), visit, { projection: "metadata" });
+        hasGap ||= scanned.hasGap;
+      }
       this.#count = { databases, startMs, hasGap };
     } catch (error) {
       if (!(error instanceof RedisError)) onError(error);

@@ -62,7 +62,8 @@ interface Content {
 }
 
 export interface ScanScope {
-  readonly allBuckets?: boolean;
+  /** The start of the keys. */
+  readonly prefix?: Uint8Array;
   readonly projection?: "keys" | "metadata" | "records";
 }
 
@@ -233,13 +234,12 @@ export class Keyspace {
     after: Uint8Array | undefined,
     limit: number,
     deadlineMs: number,
-    { allBuckets = false, projection = "keys" }: ScanScope = {},
+    { prefix = EMPTY, projection = "keys" }: ScanScope = {},
   ): Promise<KeyPage> {
     const request = {
       op: "scan",
       ...this.#fields(EMPTY, deadlineMs),
-      bucket: allBuckets ? undefined : this.#bucket,
-      prefix: new Uint8Array(0),
+      prefix,
       after,
       limit,
       projection,

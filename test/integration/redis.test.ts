@@ -170,6 +170,22 @@ describe("Redis clients", () => {
     expect((await client.scanStream({ type: "string" }).toArray()).flat()).to.deep.equal(["a"]);
   });
 
+  it("find keys by a pattern whose start is literal, escaped or a wildcard", async () => {
+    const client = connect(portOf(1), { db: 7 });
+    for (const key of ["a:1", "a*1", "a\\", "b:1"]) await client.set(key, "tea");
+    const expected = {
+      "a:*": ["a:1"],
+      "a\\**": ["a*1"],
+      "a\\": ["a\\"],
+      "a?1": ["a*1", "a:1"],
+      "[b]:1": ["b:1"],
+    };
+    for (const [match, keys] of Object.entries(expected)) {
+      expect((await client.keys(match)).sort(), match).to.deep.equal(keys);
+      expect((await client.scanStream({ match }).toArray()).flat(), match).to.have.members(keys);
+    }
+  });
+
   it("can empty all databases with FLUSHALL without affecting other buckets or items", async () => {
     const clients = [0, 15].map((db) => connect(portOf(1), { db }));
     const others = ["kv/not-redis/a", "kv/redis.16/a", "items/redis.0/a/1"].map(

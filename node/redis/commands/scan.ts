@@ -63,7 +63,7 @@ async function scan(keyspace: Keyspace, [start, ...options]: readonly Buffer[]):
   if (BigInt(text) === GAP_FLAG) throw keysLost("the scan has ended, but may have missed keys");
   const cursor = BigInt(text) % GAP_FLAG;
   // Only its value shows the type of a document.
-  const scope: ScanScope = { projection: type === undefined ? "keys" : "records" };
+  const scope: ScanScope = { prefix: prefixOf(pattern), projection: type === undefined ? "keys" : "records" };
   const readPage = (after: Uint8Array | undefined, pageLimit: number): Promise<KeyPage> =>
     keyspace.scanPage(after, pageLimit, deadlineMs, scope);
   const page = await readPage(cursor === 0n ? undefined : positionAfter(cursor), limit);
@@ -133,22 +133,24 @@ export function parseScanOptions(
 }
 
 /**
- * Calls `visit` for every page of a database. Only each page has a timeout, so the scan continues for as long
- * as it makes progress.
+ * Calls `visit` for every page of a database, by default the selected one. Only each page has a timeout, so the scan
+ * continues for as long as it makes progress.
  */
 export async function scanAll(
   keyspace: Keyspace,
   visit: (page: KeyPage) => Promise<void>,
-  scope: ScanScope = {},
+  scope: ScanScope & { readonly database?: number | undefined } = {},
 ): Promise<Pick<KeyPage, "hasGap">> {
   const read = (after: Uint8Array | undefined): Promise<KeyPage> =>
-    keyspace.withScope((scoped) =>
-      scoped.scanPage(
-        after,
-        PAGE_KEYS,
-        performance.now() + STEP_TIMEOUT_MS * keyspace.node.timeoutScale,
-        scope,
-      ),
+    keyspace.withScope(
+      (scoped) =>
+        scoped.scanPage(
+          after,
+          PAGE_KEYS,
+          performance.now() + STEP_TIMEOUT_MS * keyspace.node.timeoutScale,
+          scope,
+        ),
+      scope.database,
     );
   let page = await read(undefined);
   let { hasGap } = page;
@@ -168,23 +170,27 @@ export async function scanAll(
 /** Like `scanAll`, but fails at a lost key, and at the scan timeout with `advice` as the remedy. */
 async function scanKeys(
   keyspace: Keyspace,
-  advice: string,
+  { advice, prefix }: { readonly advice: string; readonly prefix: Uint8Array },
   visit: (keys: readonly Uint8Array[]) => Promise<void>,
 ): Promise<void> {
   const { scanTimeoutMs } = keyspace.node;
   const deadlineMs = performance.now() + scanTimeoutMs;
-  await scanAll(keyspace, async ({ keys, next, hasGap }) => {
-    if (hasGap) throw keysLost("the result could lack keys");
-    await visit(keys);
-    if (next !== undefined && performance.now() >= deadlineMs)
-      throw retryableError(`scan of this database timed out after ${scanTimeoutMs} ms: ${advice}`);
-  });
+  await scanAll(
+    keyspace,
+    async ({ keys, next, hasGap }) => {
+      if (hasGap) throw keysLost("the result could lack keys");
+      await visit(keys);
+      if (next !== undefined && performance.now() >= deadlineMs)
+        throw retryableError(`scan of this database timed out after ${scanTimeoutMs} ms: ${advice}`);
+    },
+    { prefix },
+  );
 }
 
 async function listKeys(keyspace: Keyspace, [pattern]: readonly Buffer[]): Promise<Reply> {
   const found: Uint8Array[] = [];
   const replySize = new ReplySizeLimit();
-  await scanKeys(keyspace, "use SCAN", async (pageKeys) => {
+  await scanKeys(keyspace, { advice: "use SCAN", prefix: prefixOf(pattern) }, async (pageKeys) => {
     const matching = await filterByPattern(pageKeys, pattern);
     const bytes = countValueBytes(matching);
     replySize.grow(bytes);
@@ -200,32 +206,36 @@ async function countKeys(keyspace: Keyspace): Promise<Reply> {
   let count = 0;
   await scanKeys(
     keyspace,
-    "use `dynamokv bucket stats`",
+    { advice: "use `dynamokv bucket stats`", prefix: prefixOf(undefined) },
     async (pageKeys) => void (count += pageKeys.length),
   );
   return count;
 }
 
 /**
- * Deletes only from the buckets that back Redis databases. Keys that are written concurrently may survive.
+ * Keys that are written concurrently may survive.
+ * @param databases Undefined stands for the selected one.
  */
-function flush(scope: ScanScope): (keyspace: Keyspace, args: readonly Buffer[]) => Promise<Reply> {
+function flush(
+  databases: readonly (number | undefined)[],
+): (keyspace: Keyspace, args: readonly Buffer[]) => Promise<Reply> {
   return async (keyspace, args) => {
     if (args.length > 1 || (args.length === 1 && !["ASYNC", "SYNC"].includes(toKeyword(args[0]))))
       throw syntaxError();
-    const remove = async (record: KeyPage["records"][number]): Promise<void> => {
-      const database = BUCKETS.findIndex((each) => each.equals(record.bucket));
-      if (database === -1) return;
-      await keyspace.withScope(
-        (scoped) => scoped.remove(record.key, STEP_TIMEOUT_MS * keyspace.node.timeoutScale),
-        database,
+    let hasGap = false;
+    for (const database of databases) {
+      const remove = (key: Uint8Array): Promise<unknown> =>
+        keyspace.withScope(
+          (scoped) => scoped.remove(key, STEP_TIMEOUT_MS * keyspace.node.timeoutScale),
+          database,
+        );
+      const scanned = await scanAll(
+        keyspace,
+        async ({ keys }) => void (await mapConcurrently(keys, remove, MAX_CONCURRENT_DELETES)),
+        { database },
       );
-    };
-    const { hasGap } = await scanAll(
-      keyspace,
-      async ({ records }) => void (await mapConcurrently(records, remove, MAX_CONCURRENT_DELETES)),
-      { ...scope, projection: "metadata" },
-    );
+      hasGap ||= scanned.hasGap;
+    }
     if (hasGap) throw keysLost("all readable keys were deleted, but others may remain");
     return "OK";
   };
@@ -235,19 +245,30 @@ export const SCAN_COMMANDS: Readonly<Record<string, Command>> = {
   SCAN: { arity: -2, keys: "all", permissions: ["read"], run: scan },
   KEYS: { arity: 2, keys: "all", permissions: ["read"], run: listKeys },
   DBSIZE: { arity: 1, keys: "all", permissions: ["read"], run: countKeys },
-  FLUSHDB: { arity: -1, keys: "all", permissions: ["write"], run: flush({ allBuckets: false }) },
+  FLUSHDB: { arity: -1, keys: "all", permissions: ["write"], run: flush([undefined]) },
   FLUSHALL: {
     arity: -1,
     keys: "all",
     appliesToAllDatabases: true,
     permissions: ["write"],
-    run: flush({ allBuckets: true }),
+    run: flush([...BUCKETS.keys()]),
   },
 };
 
 /** The same as the maximum key length. */
 const MAX_PATTERN_BYTES = 1_024;
 const TIME_SLICE_MS = 2;
+
+/** The bytes with which all matches of a glob pattern begin. The nodes skip other keys without reading them. */
+function prefixOf(pattern: Uint8Array = new Uint8Array(0)): Uint8Array {
+  const prefix: number[] = [];
+  for (let at = 0; at < Math.min(pattern.length, MAX_PATTERN_BYTES);) {
+    if ([STAR, QUESTION_MARK, OPEN_BRACKET].includes(pattern[at]!)) break;
+    at = readElement(pattern, at).end;
+    prefix.push(pattern[at - 1]!);
+  }
+  return Uint8Array.from(prefix);
+}
 
 /**
  * Filters `names` by a glob pattern, or returns all of them if it is undefined. Yields to the event loop

@@ -501,7 +501,7 @@ describe("RedisServer", () => {
     expect(harness.conditionalWrites).to.deep.equal([]);
   });
 
-  it("flushes all databases in one scan", async () => {
+  it("flushes all databases without scanning other buckets", async () => {
     await start();
     const client = await harness.connect();
     client.send(
@@ -514,7 +514,8 @@ describe("RedisServer", () => {
       ["GET", "a"],
     );
     await expectText(client, `${"+OK\r\n".repeat(4)}$-1\r\n+OK\r\n$-1\r\n`);
-    expect(harness.http.service.pages).to.have.length(1);
+    const scanned = harness.http.service.pages.map(({ bucket }) => String(bucket && Buffer.from(bucket)));
+    expect(scanned).to.deep.equal(Array.from({ length: 16 }, (_, database) => `redis.${database}`));
   });
 
   it("rechecks the cluster password after the secret has changed", async () => {
