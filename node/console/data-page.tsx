@@ -10,7 +10,7 @@ import { mayWriteTo, type Permissions } from "./permissions.ts";
 import { route, showData } from "./route.tsx";
 import { useStore } from "./store.tsx";
 
-/** A listing scans the entire store, so it follows other clients' writes only while no node has more keys than this. */
+/** Every write to any bucket repeats a listing, so it follows other clients' writes only while no node has more keys than this. */
 const MAX_FOLLOWED_KEYS = 1_000;
 
 interface DataPageProps {

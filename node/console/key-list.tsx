@@ -19,14 +19,14 @@ export function ListingStatus({ listing, error, isLoading, resume }: ListingStat
   );
 }
 
-/** Listing keys scans the entire store, so it continues only when the user asks for more. */
+/** A bucket can have millions of keys, so a listing continues only when the user asks for more. */
 function Progress({ listing, loadMore }: { readonly listing: Listing; readonly loadMore: () => void }) {
   const { keys, prefix, progress, next } = listing;
   const count = `${keys.length} ${keys.length === 1 ? "key" : "keys"}${prefix === "" ? "" : ` starting with “${prefix}”`}`;
   if (next === undefined) return <p role="status">{count}.</p>;
   return (
     <p role="status">
-      {count} found in {Math.min(99, Math.round(progress * 100))} % of the store, so keys are missing
+      {count} found in {Math.min(99, Math.round(progress * 100))} % of the bucket, so keys are missing
       throughout the list.{" "}
       {keys.length < MAX_KEYS ? (
         <button type="button" class="action" onClick={loadMore}>

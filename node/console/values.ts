@@ -8,7 +8,7 @@ import { NO_MAX_AGE } from "../../common/api/http.ts";
  */
 export interface KeyPage {
   readonly keys: readonly string[];
-  /** Fraction of the store scanned so far, from 0 to 1. */
+  /** Fraction of the bucket listed so far, from 0 to 1. */
   readonly progress: number;
   /** Omitted on the last page. */
   readonly next?: string;
