@@ -291,8 +291,8 @@ function checkQuorumSettings(views: readonly AdminCluster[]): UnratedIssue[] {
   ];
 }
 
-/** Every put looks up its key in an index, which takes this much of the page cache per key. */
-const INDEX_BYTES_PER_KEY = 28;
+/** A put of a new key changes the position index and the bucket index. This is their page cache for a key of 36 bytes. */
+const INDEX_BYTES_PER_KEY = 28 + 88;
 /** What the process itself uses under load. */
 const PROCESS_BYTES = 384 * 1024 ** 2;
 
@@ -306,7 +306,7 @@ function checkMemory({ name, report }: ClusterNode): UnratedIssue[] {
       code: "index_exceeds_memory",
       nodes: [name],
       message:
-        `The index of ${name} takes about ${formatBytes(indexBytes)}, more than its ` +
+        `The indexes of ${name} take about ${formatBytes(indexBytes)}, more than its ` +
         `${formatBytes(report.memoryBytes)} of memory can cache, so puts wait for disk reads.`,
       action: `Give it at least ${formatBytes(indexBytes + PROCESS_BYTES)} of memory, or add nodes.`,
     },

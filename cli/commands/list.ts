@@ -13,10 +13,10 @@ interface ListOptions {
   readonly r?: number;
 }
 
-/** Included in the help of every command that scans the store. */
+/** Included in the help of every command that lists keys. */
 export const SCAN_COST_HELP = `
-This scans every key in the store, regardless of bucket. A million keys cost about 6 s of CPU time on each of three
-nodes. The scan takes longer than that, because it yields to other requests.`;
+The time grows with the number of keys in the buckets that are read. On a busy cluster it is longer, because the
+nodes yield to other requests.`;
 
 export function addListCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   program

@@ -46,12 +46,12 @@ describe("issues that only doctor reports", () => {
   });
 
   it("warns when a node's index outgrows its memory", () => {
-    const issues = [20e6, 30e6].map((keys) => {
+    const issues = [5e6, 7e6].map((keys) => {
       const nodes = [{ ...SERVING_NODE, report: { ...SERVING_NODE.report, keys, memoryBytes: 2 ** 30 } }];
       return findLatentIssues({ reportedBy: "node-1", ring: null, nodes }, [], []).map(
         ({ action }) => action,
       );
     });
-    expect(issues).to.deep.equal([[], ["Give it at least 1.2 GiB of memory, or add nodes."]]);
+    expect(issues).to.deep.equal([[], ["Give it at least 1.1 GiB of memory, or add nodes."]]);
   });
 });
