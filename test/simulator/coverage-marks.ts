@@ -81,6 +81,7 @@ export const REQUIRED_MARKS = [
   "row corrupted",
   "all owners salvaged",
   "lost key acknowledged",
+  "listed with a damaged index",
   "key repaired from its last copies",
   "corrupt row detected",
   "undecodable row reported",

@@ -50,6 +50,7 @@ const PHASE_ODDS = {
   storage_bounds: [undefined, 0.15],
   unconfirmed_quarantine: [undefined, 0.1],
   clocks_set_back: [undefined, 0.1],
+  damaged_index: [undefined, 0.15],
 } as const satisfies Record<string, readonly [WorkloadName | undefined, number]>;
 export type PhaseName = keyof typeof PHASE_ODDS;
 export const PHASE_NAMES = Object.keys(PHASE_ODDS) as readonly PhaseName[];
@@ -362,8 +363,11 @@ function generateBaseScenario(seed: number, selection: Selection): Scenario {
       (workload === undefined || workloads.includes(workload)) && random.fork("phase", name).chance(odds)
     );
   });
-  // The phases script concurrent requests, all of which must start.
-  const hasFewSlots = ownPhases.length === 0 && !phases?.length && random.fork("few slots").chance(0.7);
+  // The phases script concurrent requests, all of which must start. The exception sends one at a time.
+  const hasFewSlots =
+    ownPhases.every((name) => name === "damaged_index") &&
+    !phases?.length &&
+    random.fork("few slots").chance(0.7);
   return {
     seed,
     ...cluster,

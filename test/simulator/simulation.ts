@@ -1,6 +1,7 @@
 import { counterOrigin } from "../../node/core/counters.ts";
 import { recordLimits } from "../../node/core/version/limits.ts";
 import { findLeak } from "./checkers/admission.ts";
+import { checkBucketIndexes } from "./checkers/bucket-index.ts";
 import { ExecutionChecker } from "./checkers/executions.ts";
 import type { VerdictCounts } from "./checkers/verdicts.ts";
 import { checkRecords } from "../support/virtual/record-invariants.ts";
@@ -14,6 +15,7 @@ import { bootstrapRing } from "./phases/bootstrap.ts";
 import { checkOwnerRaces, checkRemovalRaces } from "./phases/conditional-races.ts";
 import { checkStable, converge } from "./phases/converge.ts";
 import { checkCorruptDatabase } from "./phases/corrupt-database.ts";
+import { checkDamagedIndex } from "./phases/damaged-index.ts";
 import { checkDamagedKeys } from "./phases/damaged-keys.ts";
 import { checkDocumentAging } from "./phases/document-aging.ts";
 import { checkClocksSetBack, checkExpiry, checkWrongClocks } from "./phases/expire.ts";
@@ -80,6 +82,7 @@ const PHASES: Record<PhaseName, (cluster: Cluster) => Promise<void>> = {
   storage_bounds: checkStorageBounds,
   unconfirmed_quarantine: checkCorruptDatabase,
   clocks_set_back: checkClocksSetBack,
+  damaged_index: checkDamagedIndex,
 };
 
 export interface RunReport {
@@ -187,6 +190,7 @@ async function run(cluster: Cluster, nemesis: Nemesis, recorded: Recorded): Prom
   if (cluster.hasHadDisaster) await cluster.complete("the checks of a disaster", nemesis.disasters.check());
   await cluster.complete("the final checks", allOf(workloads).check());
   await checkServes(cluster);
+  checkBucketIndexes(cluster);
   Object.assign(recordLimits, REAL_LIMITS);
   for (const name of scenario.phases) if (cluster.violations.length === 0) await PHASES[name](cluster);
   const brokenLaw = cluster.mergeLaws.findBrokenLaw(cluster.random.fork("merge laws"));

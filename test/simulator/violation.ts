@@ -161,6 +161,8 @@ export type ViolationKind =
   | "recovered_too_early"
   /** A key with an intact copy was given up, or one without was taken for absent or held up a refill. */
   | "damaged_key_mishandled"
+  /** I31: a bucket index that claims to be complete lacks a row, or the scrub has not restored a damaged one. */
+  | "row_not_indexed"
   /**
    * I4: an anti-entropy exchange reported no remaining differences, but the initiator lacks data that the
    * peer had.

@@ -2,6 +2,8 @@ import type { Mutant } from "./mutant.ts";
 
 const UNREADABLE = "node/core/coordinator/scan/unreadable.ts";
 const UNREADABLE_SCRIPT = "test/unit/node/core/coordinator/scan/unreadable.test.ts";
+const INDEX = "node/core/storage/bucket-index.ts";
+const INDEX_SCRIPT = "test/unit/node/core/storage/bucket-index.test.ts";
 
 /** Mutants of scans and ranges. */
 export const SCAN_MUTANTS: readonly Mutant[] = [
@@ -52,6 +54,59 @@ export const SCAN_MUTANTS: readonly Mutant[] = [
     breaks: "a page counts a key as unreadable although an owner that is down may have it",
     script: UNREADABLE_SCRIPT,
     edits: [{ file: UNREADABLE, search: "unanswered.has(id) && !marked.has(id)", replace: "false" }],
+  },
+  {
+    name: "new_row_not_indexed",
+    breaks: "the bucket index gets no entry for a row that is added to a database with other rows",
+    edits: [
+      {
+        file: INDEX,
+        search: "after === undefined || this.#add(entryOf(after))",
+        replace: "after === undefined",
+      },
+    ],
+  },
+  {
+    name: "index_gap_ignored",
+    breaks: "a listing takes the next block of the bucket index for one that is missing",
+    needs: ["damaged_index"],
+    edits: [{ file: INDEX, search: " || compareBytes(after, indexKey) >= 0", replace: "" }],
+  },
+  {
+    name: "incomplete_index_trusted",
+    breaks: "a listing relies on a bucket index that has missed a write",
+    script: INDEX_SCRIPT,
+    edits: [{ file: INDEX, search: "if (block === undefined) this.invalidate();", replace: "" }],
+  },
+  {
+    name: "corrupt_name_indexed",
+    breaks: "a build lists a corrupt row only under the name that it seems to have",
+    script: INDEX_SCRIPT,
+    edits: [{ file: INDEX, search: "matchingDigest(row, hash) === undefined", replace: "false" }],
+  },
+  {
+    name: "scrub_trusts_bucket_index",
+    breaks: "the scrub does not compare the rows with a bucket index that claims to be complete",
+    needs: ["damaged_index"],
+    edits: [
+      {
+        file: "node/core/storage/reader/verify.ts",
+        search: "!this.#bucketIndex.has(row)",
+        replace: "!this.#bucketIndex.isComplete",
+      },
+    ],
+  },
+  {
+    name: "buckets_listed_without_quorum",
+    breaks: "a listing of the buckets settles for the nodes that have answered from their index",
+    script: "test/unit/node/core/coordinator/scan/buckets.test.ts",
+    edits: [
+      {
+        file: "node/core/coordinator/scan/buckets.ts",
+        search: "count >= plan.quorum.r",
+        replace: "count >= 0",
+      },
+    ],
   },
   {
     name: "range_ends_at_furthest_owner",
