@@ -16,6 +16,8 @@ export interface Cluster extends SystemUnderTest {
   readonly redisEndpoints: readonly string[];
   /** Runs a command of the CLI as an administrator, and returns its JSON output. */
   cli(...args: string[]): Promise<unknown>;
+  /** Stops all nodes, calls `change` with their data directories, and starts them. Returns their new process IDs. */
+  restart(change: (dataDirs: readonly string[]) => Promise<void>): Promise<readonly number[]>;
   /** These listen only after `restartWithTls`. */
   readonly tlsEndpoints: readonly string[];
   /** Stops all nodes and starts them again, with TLS beside their plaintext ports. Returns their new process IDs. */
@@ -79,6 +81,12 @@ export async function startCluster(
       adminUrls: nodes.map(({ admin }) => admin),
       redisEndpoints: nodes.map((_, i) => localNode(directory, i + 1, portOffset).redis),
       cli: async (...args) => JSON.parse(await cli(...args, ...asAdministrator)) as unknown,
+      restart: async (change) => {
+        await local("down");
+        await change(nodes.map((_, i) => localNode(directory, i + 1, portOffset).dataDir));
+        await local("up", "--port-offset", String(portOffset));
+        return (await listNodes()).map(({ pid }) => pid);
+      },
       restartWithTls: async (signal) => {
         await local("down");
         const pids = commands.map(startWithTls);

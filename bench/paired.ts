@@ -36,7 +36,7 @@ export async function comparePaired(
     showProgress(`${workload}: warming up`);
     const send = (gets: number) => (cluster: SystemUnderTest) => {
       const requests = Math.ceil(gets * WORKLOADS[workload].warmupShare);
-      return measure(cluster, { ...loadOf(workload, plan.keys), requests }, interrupted);
+      return measure(cluster, { ...loadOf(workload, plan.keys, plan.valueBytes), requests }, interrupted);
     };
     await Promise.all(clusters.map(send(plan.warmupRequests * clusters[0]!.pids.length)));
     const rounds: (readonly Cost[])[] = [];
@@ -76,7 +76,7 @@ async function measure(
 }
 
 /** The scheduler counts nanoseconds, whereas a process's own counters advance in steps of 10 ms. */
-function cpuUsOf({ pids }: SystemUnderTest): Cost {
+export function cpuUsOf({ pids }: SystemUnderTest): Cost {
   const total = { own: 0, helpers: 0 };
   for (const pid of pids)
     for (const thread of readdirSync(`/proc/${pid}/task`)) {
