@@ -524,9 +524,8 @@ export class DynamoClient extends ForeignNames {
   }
 
   /**
-   * Iterates over the live keys of a bucket, each exactly once and in no particular order. A full iteration reads every
-   * key in the store from R replicas, regardless of bucket and prefix. If a key may be missing because it has no intact
-   * copy, the iteration throws key_lost after it has yielded all the other keys.
+   * Iterates over the live keys of a bucket, each exactly once and in no particular order. If a key may be missing
+   * because it has no intact copy, the iteration throws key_lost after it has yielded all the other keys.
    */
   keys(bucket: Name, options: KeysOptions = {}): AsyncGenerator<Name, void, undefined> {
     return this.#scanner.keys(bucket, options);

@@ -231,13 +231,13 @@ export interface DeleteRangeOptions extends Bounds, Pick<WriteOptions, "w" | "pw
 }
 
 export interface KeysOptions extends Omit<CallOptions, "requestId"> {
-  /** Returns only keys with this prefix. This shrinks the response but does not reduce the server's work. */
+  /** Returns only keys with this prefix. */
   readonly prefix?: Name;
   /** Also returns the keys that have items, but no value of their own. */
   readonly includeItems?: boolean;
   /** The number of replicas that must respond for each key. With 1, keys may be missed. */
   readonly r?: number;
-  /** Called after each page with the fraction of the store scanned so far, from 0 to 1. */
+  /** Called after each page with the fraction of the bucket listed so far, from 0 to 1. */
   readonly onProgress?: (progress: number) => void;
 }
 
@@ -246,6 +246,8 @@ export type EntriesOptions = Omit<KeysOptions, "prefix" | "includeItems" | "onPr
 export interface ScanOptions extends CallOptions {
   /** Default: all buckets. */
   readonly bucket?: Name;
+  /** Returns only the keys with this prefix, and their items. */
+  readonly prefix?: Name | undefined;
   /** The `next` cursor of the previous page. */
   readonly after?: string | undefined;
   /** The maximum number of keys per page: 1 to 1,000, or up to 10,000 without values. */
@@ -306,7 +308,7 @@ const OPTIONS = {
   range: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit"],
   watchRange: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit", "onError"],
   deleteRange: [...CALL, "r", ...WRITE, "from", "to", "prefix", "all"],
-  scan: [...CALL, "r", "requestId", "bucket", "after", "limit", "shard"],
+  scan: [...CALL, "r", "requestId", "bucket", "prefix", "after", "limit", "shard"],
   changes: [...CALL, "after", "start", "limit", "values", "onError"],
 } satisfies Record<string, readonly string[]>;
 

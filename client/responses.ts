@@ -230,7 +230,8 @@ export class Scanner {
   }
 }
 
-function scanQuery({ bucket, after, limit = 1_000, r, shard }: ScanOptions): string {
+function scanQuery({ bucket, prefix = "", after, limit = 1_000, r, shard }: ScanOptions): string {
   const escaped = bucket === undefined ? undefined : pathSegment(bucket, "bucket");
-  return buildQuery({ limit, bucket: escaped, after, r, ...shard });
+  const start = prefix.length === 0 ? undefined : pathSegment(prefix, "key");
+  return buildQuery({ limit, bucket: escaped, prefix: start, after, r, ...shard });
 }

@@ -88,8 +88,8 @@ async function clear(
     // kinds of bucket, a delete without a context removes everything earlier, so the keys are enough.
     const scan = (page: ScanOptions): Promise<Page<Found>> =>
       bucketKind(bucket) === "values"
-        ? client.scan({ ...page, bucket })
-        : client.scanKeys({ ...page, bucket });
+        ? client.scan({ ...page, bucket, prefix: options.prefix })
+        : client.scanKeys({ ...page, bucket, prefix: options.prefix });
     const pages = new PageReader({ scan, fetchCluster, evidence, ...quorums });
     const cursors = initialCursors();
     await scanSegments(
@@ -97,6 +97,7 @@ async function clear(
       (page) => pages.read(page),
       async (page) => {
         unreadable += page.unreadable ?? 0;
+        // The nodes have applied the prefix, but a proxy that drops it must not cost the whole bucket.
         const selected = page.items.filter(({ key }) => startsWith(key, options.prefix ?? ""));
         if (changes === undefined) await deleteAll(client, selected);
         else for (const name of selected) changes.add("delete", name);

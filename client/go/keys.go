@@ -8,9 +8,8 @@ import (
 	"net/url"
 )
 
-// Keys yields each key of a bucket that has a value, once and in no particular order. A full iteration reads every key
-// in the cluster from R replicas, whatever the bucket and the prefix. The client's Timeout applies to each page. It
-// accepts [Prefix] and [R].
+// Keys yields each key of a bucket that has a value, once and in no particular order. The client's Timeout applies to
+// each page. It accepts [Prefix] and [R].
 //
 // An error ends the loop, and means that the listing is incomplete. If a key may be missing because it has no intact
 // copy, that error is [ErrKeyLost], and comes after all the other keys.

@@ -187,8 +187,7 @@ class AsyncDynamoClient(ForeignNames):
     async def keys(self, bucket: Name, **options: Unpack[KeysOptions]) -> AsyncIterator[Name]:
         """Yields each key in the bucket that has a value, or with `include_items` an item, once and in no particular order.
 
-        A key is returned as str, or as bytes if it is not UTF-8. A complete iteration reads every key in the cluster
-        on `r` replicas, regardless of the bucket and prefix. `timeout` applies to each page.
+        A key is returned as str, or as bytes if it is not UTF-8. `timeout` applies to each page.
         If a key may be missing because it has no intact copy, it raises `key_lost` after yielding all the other keys.
         """
         checked = check_options("keys", KeysOptions, options)

@@ -153,8 +153,8 @@ public final class DynamoClient implements AutoCloseable {
 
   /**
    * Lists the keys of a bucket, each once and in no particular order. The stream fetches a page whenever it needs one,
-   * and holds nothing in between, so it need not be closed. A full listing reads every key in the store, whatever the
-   * bucket and the prefix. The only options are {@code prefix}, {@code r} and {@code timeout}, which is for each page.
+   * and holds nothing in between, so it need not be closed. The only options are {@code prefix},
+   * {@code r} and {@code timeout}, which is for each page.
    *
    * <p>If the stream has left out a key, it throws {@link DynamoException} at its end: {@code key_lost} if the key has
    * no intact copy, and {@code unreadable_value} if its name is not UTF-8. By then, {@code forEach} has received all
