@@ -148,13 +148,13 @@ async function importKeys(cluster: Cluster): Promise<SentRequest[]> {
     .cli("import", file, "--into", "imported", "--endpoint", endpoints.join())
     .finally(() => rmSync(file));
   const latencyUs = (Date.now() - dueUnixMs) * 1_000;
-  return Array<SentRequest>(IMPORTED_KEYS).fill({
+  return Array.from({ length: IMPORTED_KEYS }, () => ({
     dueUnixMs,
     dueUs: 0,
     sendLagUs: 0,
     latencyUs,
     outcome: "succeeded",
-  });
+  }));
 }
 
 const isGood = ({ outcome }: SentRequest): boolean => outcome === "succeeded";

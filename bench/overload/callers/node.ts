@@ -30,7 +30,7 @@ for (let round = 0; round < 100; round++)
   await Promise.all(
     Array.from({ length: 40 }, (_, i) => put(first, `${prefix}${round}-${i}`, performance.now())),
   );
-await first.close();
+first.close();
 process.stdout.write("ready\n");
 
 const schedule = (await text(process.stdin)).split(" ").map(Number);
@@ -44,4 +44,4 @@ for (const [i, dueUs] of schedule.entries()) {
   results.push(put(clients[i % clients.length]!, `${prefix}${i}`, dueMs));
 }
 process.stdout.write((await Promise.all(results)).join("\n"));
-await Promise.all(clients.map((client) => client.close()));
+for (const client of clients) client.close();

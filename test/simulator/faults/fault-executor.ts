@@ -402,7 +402,7 @@ function hasPeerReplicas(id: NodeId, ring: RingView): boolean {
     { length: current?.parameters.partitions ?? 0 },
     (_, i) => ring.preferenceList(i).owners,
   ).some(
-    (owners) => owners.includes(id) && owners.some((owner) => owner !== id && !isForgotten(current!, owner)),
+    (owners) => owners.includes(id) && owners.some((owner) => owner !== id && !isForgotten(current, owner)),
   );
 }
 
