@@ -51,9 +51,8 @@ const BUILDERS: Readonly<Record<Language, (checkout: string) => Promise<string[]
 interface CallerOptions {
   readonly checkout: Checkout;
   readonly endpoints: readonly string[];
-  /** A put that takes longer counts as failed. */
   readonly deadlineMs: number;
-  /** Whether the client is told that deadline. */
+  /** Without it, a put may take as long as the client's defaults allow. */
   readonly hasDeadline: boolean;
 }
 
@@ -78,12 +77,13 @@ export async function startCaller(
     const lines = output.split("\n").slice(1);
     return schedule.map((dueUs, i): SentRequest => {
       const [sendLagUs, latencyUs, succeeded] = lines[i]!.split(" ");
+      const isLate = hasDeadline && Number(latencyUs) > deadlineMs * 1_000;
       return {
         dueUnixMs: startUnixMs + dueUs / 1_000,
         dueUs,
         sendLagUs: Number(sendLagUs),
         latencyUs: Number(latencyUs),
-        outcome: succeeded === "true" && Number(latencyUs) <= deadlineMs * 1_000 ? "succeeded" : "failed",
+        outcome: succeeded === "true" && !isLate ? "succeeded" : "failed",
       };
     });
   };

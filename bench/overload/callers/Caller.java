@@ -34,7 +34,8 @@ public final class Caller {
 
   private static String[] run(String[] args, String prefix, long[] scheduleUs) throws InterruptedException {
     DynamoClient.Builder builder = DynamoClient.builder().endpoints(args[0].split(",")).caFile(Path.of(args[1]));
-    if (!args[3].equals("0")) builder.timeout(Duration.ofMillis(Long.parseLong(args[3])));
+    Duration half = Duration.ofMillis(Long.parseLong(args[3]) / 2);
+    if (!half.isZero()) builder.queueTimeout(half).timeout(half);
     List<DynamoClient> clients = Stream.generate(builder::build).limit(4).toList();
     ThreadPoolExecutor threads = new ThreadPoolExecutor(0, THREADS, 1, TimeUnit.MINUTES, new SynchronousQueue<>());
     String[] results = new String[scheduleUs.length];

@@ -17,9 +17,9 @@ def new_client() -> AsyncDynamoClient:
 async def put(client: AsyncDynamoClient, key: str, due: float) -> str:
     lag = time.monotonic() - due
     try:
-        await client.put_blind("bench", key, VALUE, timeout=int(DEADLINE_MS) / 1000 or 5)
+        await asyncio.wait_for(client.put_blind("bench", key, VALUE), int(DEADLINE_MS) / 1000 or None)
         succeeded = "true"
-    except DynamoError:
+    except (DynamoError, asyncio.TimeoutError):
         succeeded = "false"
     return f"{lag * 1e6:.0f} {(time.monotonic() - due) * 1e6:.0f} {succeeded}"
 

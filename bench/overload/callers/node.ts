@@ -19,7 +19,7 @@ async function put(client: DynamoClient, key: string, dueMs: number): Promise<st
   const sinceDueUs = (): number => Math.round((performance.now() - dueMs) * 1_000);
   const lagUs = sinceDueUs();
   const succeeded = await client
-    .putBlind("bench", key, value, deadlineMs > 0 ? { timeoutMs: deadlineMs } : {})
+    .putBlind("bench", key, value, deadlineMs > 0 ? { signal: AbortSignal.timeout(deadlineMs) } : {})
     .then(() => true)
     .catch(() => false);
   return `${lagUs} ${sinceDueUs()} ${succeeded}`;

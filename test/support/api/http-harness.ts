@@ -22,9 +22,8 @@ export const CLUSTER_KEY = new Uint8Array(32).fill(9);
 export function serverTls(
   certificate: TestCertificate,
   handshakes = new HandshakeLimit(Infinity, () => {}),
-  requests = (): number => 0,
 ): ServerTls {
-  return new ServerTls({ context: createSecureContext(certificate) }, handshakes, requests);
+  return new ServerTls({ context: createSecureContext(certificate) }, handshakes);
 }
 
 /**
