@@ -2,7 +2,7 @@
 
 # A node relies on internals of Node.js (docs/contributing/architecture.md), so this is the exact version in
 # tools/node/package.json. It is not a build argument, because Dependabot does not update those.
-FROM docker.io/library/node:24.24.0-bookworm-slim AS base
+FROM docker.io/library/node:26.15.1-bookworm-slim AS base
 
 FROM base AS packages
 WORKDIR /app

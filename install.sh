@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs the dependencies of the test suites. `make up`, `make test` and `make check` need only `node`, which make runs.
 #
-#   ./install.sh node              fetch Node.js 24 into tools/node, if the installed Node.js is too old
+#   ./install.sh node              fetch Node.js 26 into tools/node, if the installed Node.js is too old
 #   sudo ./install.sh GROUP...     install system packages with apt-get, and programs from conda-forge into /opt
 #   ./install.sh --check GROUP...  install nothing; list what is missing, and fail if anything is
 #
@@ -26,17 +26,17 @@ has() { command -v "$1" >/dev/null; }
 
 # The same versions as `engines` in package.json.
 has_recent_node() {
-  node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 23 || (a == 22 && b >= 19) ? 0 : 1)'
+  node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'
 }
 
 install_node() {
-  has node && has npm || fail "Node.js and npm are not installed. Install Node.js 24 from https://nodejs.org"
+  has node && has npm || fail "Node.js and npm are not installed. Install Node.js 26 from https://nodejs.org"
   PATH=$PWD/tools/node/node_modules/.bin:$PATH
   if has_recent_node; then return; fi
-  echo "fetching Node.js 24 into tools/node, for make and ./dynamokv (your Node.js $(node --version) stays as it is)"
+  echo "fetching Node.js 26 into tools/node, for make and ./dynamokv (your Node.js $(node --version) stays as it is)"
   (cd tools/node && npm ci --include=optional --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel=error >/dev/null)
   hash -r
-  has_recent_node || fail "could not fetch Node.js for $(uname -sm). Install Node.js 24 from https://nodejs.org"
+  has_recent_node || fail "could not fetch Node.js for $(uname -sm). Install Node.js 26 from https://nodejs.org"
 }
 
 # The functions below add what is missing to these lists.
@@ -50,7 +50,7 @@ namespaces() {
   [ -e /usr/include/stdio.h ] || debian="$debian libc6-dev"
 }
 
-# The package `go` would need conda's own C compiler.
+# The package `go` would need conda's own C compiler. Go fetches the later version that our modules ask for.
 go_toolchain() { has go || conda="$conda go-nocgo>=1.26"; }
 
 python() { python3 -c 'import ensurepip, pip' 2>/dev/null || debian="$debian python3-venv python3-pip"; }
@@ -58,7 +58,8 @@ python() { python3 -c 'import ensurepip, pip' 2>/dev/null || debian="$debian pyt
 clients() {
   python
   go_toolchain
-  commands mvn:maven javac:default-jdk-headless
+  commands mvn:maven
+  javac --release 25 --version >/dev/null 2>&1 || conda="$conda openjdk=25"
 }
 
 faults() {
@@ -151,7 +152,8 @@ for spec in $conda; do
   name=${name%-nocgo}
   has micromamba || fail "install $spec, or micromamba (https://mamba.readthedocs.io) and run this again"
   micromamba create -y -q -p "/opt/$name" -c conda-forge "$spec" >/dev/null
-  ln -sf "/opt/$name/bin/$name" "/usr/local/bin/$name"
+  [ "$name" = openjdk ] && programs="java javac" || programs=$name
+  for program in $programs; do ln -sf "/opt/$name/bin/$program" /usr/local/bin/; done
 done
 # The remaining packages are only unpacked, because installing them would start services.
 scratch=$(mktemp -d)

@@ -18,8 +18,10 @@ export function resettingConnector(
   options: buildConnector.BuildOptions & { signal?: AbortSignal },
   isBusy: () => boolean,
 ): buildConnector.connector {
-  // undici's types omit that it returns the socket.
-  const connect = buildConnector(options) as (...args: Parameters<buildConnector.connector>) => Socket;
+  // HTTP/2 would share one connection among requests, so none could be reset. undici's types omit that it returns the socket.
+  const connect = buildConnector({ ...options, allowH2: false }) as (
+    ...args: Parameters<buildConnector.connector>
+  ) => Socket;
   return (target, callback) => {
     // Given a signal that is already aborted, Node.js would report the abort but connect anyway.
     if (options.signal?.aborted)

@@ -75,7 +75,7 @@ function toJson(original: unknown, path: string, ancestors: Set<object>): string
   if (value === undefined) throw reject("undefined", USE_NULL);
   if (typeof value === "bigint") throw reject("a BigInt", "Convert it to a string.");
   if (typeof value !== "object") throw reject(`a ${typeof value}`, "Remove it.");
-  if (isRawJSON?.(value)) return JSON.stringify(value);
+  if (isRawJSON(value)) return JSON.stringify(value);
   if (ancestors.has(value)) throw reject("a circular reference", "Remove it.");
   if (
     (Array.isArray(value) || isPlain(value)) &&
@@ -107,8 +107,8 @@ function toJson(original: unknown, path: string, ancestors: Set<object>): string
 
 const ENTRY_FIELDS = ["siblings", "context", "etag", "owners", "bucket", "key", "sort"];
 
-/** Undefined in Node.js 20. Without it, a result of JSON.rawJSON would pass for an object with the field rawJSON. */
-const { isRawJSON } = JSON as { isRawJSON?: (value: unknown) => boolean };
+/** Without it, a result of JSON.rawJSON would pass for an object with the field rawJSON. */
+const { isRawJSON } = JSON as unknown as { isRawJSON: (value: unknown) => boolean };
 
 function hasToJson(value: unknown): value is { toJSON(): unknown } {
   return typeof (value as { toJSON?: unknown } | null | undefined)?.toJSON === "function";

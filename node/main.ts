@@ -5,16 +5,10 @@
 import { heapFlags, mallocVariables } from "../common/heap.ts";
 import type * as NodeProcess from "./process.ts";
 
-/** `execve` exists since Node.js 22.15, but not in our version of @types/node. */
-type ProcessWithExecve = NodeJS.Process & {
-  execve(file: string, args: string[], env: NodeJS.ProcessEnv): never;
-};
-
-// npm only warns about `engines`, and on Node.js 20 better-sqlite3 crashes without a message.
-const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
-if (major < 24 && !(major === 22 && minor >= 19)) {
+// npm only warns about `engines`, and on an old Node.js better-sqlite3 crashes without a message.
+if (Number.parseInt(process.versions.node) < 26) {
   process.stderr.write(
-    `dynamokv node: cannot run on Node.js ${process.versions.node}; install Node.js 24 or later\n`,
+    `dynamokv node: cannot run on Node.js ${process.versions.node}; install Node.js 26 or later\n`,
   );
   process.exit(1);
 }
@@ -23,8 +17,8 @@ const flags = heapFlags(process.execArgv);
 const variables = mallocVariables();
 // Windows has no execve, so the defaults apply there.
 if (flags.length + Object.keys(variables).length > 0 && process.platform !== "win32") {
-  const { execPath, execArgv, argv, env, execve } = process as ProcessWithExecve;
-  execve(execPath, [execPath, ...execArgv, ...flags, ...argv.slice(1)], { ...env, ...variables });
+  const { execPath, execArgv, argv, env } = process;
+  process.execve!(execPath, [execPath, ...execArgv, ...flags, ...argv.slice(1)], { ...env, ...variables });
 }
 
 // process.ts and everything that it imports, as one file (release/bundle.ts).

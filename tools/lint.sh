@@ -6,10 +6,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-RUFF=0.17.5
+RUFF=0.17.9
 SHELLCHECK=0.11.0
 # Go fetches this version if another one is installed.
-export GOTOOLCHAIN=go1.26.8
+export GOTOOLCHAIN=go1.27.5
 
 # The rules that these files broke before ShellCheck checked them. Add nothing to this list.
 declare -A SHELLCHECK_EXCEPTIONS=(
@@ -78,12 +78,12 @@ compile_java() {
   output=$(mktemp -d "$scratch/java.XXXXXX")
   libraries=$(printf '%s:' "$built/classes" "$built"/{lib,test-lib}/*.jar)
   if [ -e "$1/pom.xml" ]; then
-    mvn --batch-mode --quiet --file "$1" org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath \
+    mvn --batch-mode --quiet --file "$1" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath \
       "-Dmdep.outputFile=$output/libraries" || return
     libraries=$(<"$output/libraries")
   fi
   [ ! -e "$1/module-info.java" ] || option=--module-path
-  javac -Xlint:all -Werror -proc:none --release 17 -encoding UTF-8 "$option" "${libraries%:}" -d "$output" "${@:2}"
+  javac -Xlint:all -Werror -proc:none --release 25 -encoding UTF-8 "$option" "${libraries%:}" -d "$output" "${@:2}"
 }
 
 # The client's pom.xml has no -Werror, because the new warnings of a later JDK must not stop a user's build.

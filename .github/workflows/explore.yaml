@@ -17,7 +17,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       - run: PROPERTY_SEED=$((RUN + 1)) PROPERTY_SCALE=10 make --keep-going check test-long ARGS="--timeout 600000"
       - if: ${{ !cancelled() }}

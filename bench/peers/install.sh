@@ -45,7 +45,7 @@ install_cassandra() {
 </project>
 END
   mvn --batch-mode --quiet --file "$home/pom.xml" \
-    org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies \
+    org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies \
     -DincludeScope=runtime "-DoutputDirectory=$home/jars"
 }
 

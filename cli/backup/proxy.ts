@@ -7,7 +7,7 @@ import { DynamoError } from "../../client/errors.ts";
  * Returns agents that honor HTTPS_PROXY, HTTP_PROXY and NO_PROXY, or none if no proxy is set. Node.js does the
  * proxying, but accepts fewer notations than curl and Go, for which these variables are usually written.
  *
- * Throws DynamoError invalid_argument if a proxy is not an HTTP or HTTPS one, or if Node.js is too old.
+ * Throws DynamoError invalid_argument if a proxy is not an HTTP or HTTPS one.
  */
 export function createProxyAgents(env: NodeJS.ProcessEnv): {
   httpAgent?: http.Agent;
@@ -16,11 +16,6 @@ export function createProxyAgents(env: NodeJS.ProcessEnv): {
   const read = (name: string): string => (env[name.toLowerCase()] || env[name] || "").trim();
   const [httpProxy, httpsProxy] = ["HTTP_PROXY", "HTTPS_PROXY"].map((name) => parseProxy(name, read(name)));
   if (httpProxy === undefined && httpsProxy === undefined) return {};
-  const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
-  if (major === 22 ? minor < 21 : major === 24 && minor < 5)
-    throw invalid(
-      "using a proxy for S3 requires Node.js 22.21 or 24.5; upgrade, or unset HTTPS_PROXY and HTTP_PROXY",
-    );
   const exceptions = read("NO_PROXY")
     .split(/[\s,]+/)
     .flatMap(expandException);

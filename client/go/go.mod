@@ -1,3 +1,3 @@
 module dynamokv.io/client/go
 
-go 1.23
+go 1.27.0

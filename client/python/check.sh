@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs the client into an empty virtual environment, and checks that it has no dependencies without its extra, and
-# passes strict type checking. Requires Python 3.10 or newer with pip, and access to a package registry. The last line reports the
+# passes strict type checking. Requires Python 3.15 or newer with pip, and access to a package registry. The last line reports the
 # number of passed and failed checks.
 set -u
 cd "$(dirname "$0")" || exit 1
@@ -26,8 +26,8 @@ has_no_dependencies() {
 # Run mypy outside this directory, so that it checks the installed package instead of the sources.
 passes_type_check() {
   pip install --quiet --constraint ../../test/e2e/requirements.txt '.[asyncio]' &&
-    pip install --quiet --target "$work/mypy" mypy==1.18.2 && cd "$work" &&
-    PYTHONPATH=mypy python3 -m mypy --python-executable env/bin/python --strict --python-version 3.10 -p dynamokv
+    pip install --quiet --target "$work/mypy" mypy==2.5.0 && cd "$work" &&
+    PYTHONPATH=mypy python3 -m mypy --python-executable env/bin/python --strict -p dynamokv
 }
 
 run_check has_no_dependencies

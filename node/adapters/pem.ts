@@ -6,17 +6,12 @@ import { readSmallFile, UnusableFile } from "./watched-file.ts";
 export const PEM_POLL_MS = 30_000;
 const MAX_FILE_BYTES = 256 * 1024;
 
-const CLASSIC_GROUPS = "X25519:P-256:P-384:P-521";
 /**
  * The groups for the key exchange. Left to the host's OpenSSL configuration, a server may send a client back for P-384,
  * which costs a round trip and a far slower exchange. Among groups that no slash separates, it takes the one for which
- * the client has sent a key, so a client is sent back only if it supports ML-KEM and has not tried it. OpenSSL has
- * ML-KEM and the slash since 3.5, and earlier releases of Node.js 22 come with 3.0.
+ * the client has sent a key, so a client is sent back only if it supports ML-KEM and has not tried it.
  */
-const GROUPS =
-  process.versions.openssl.localeCompare("3.5", "en", { numeric: true }) >= 0
-    ? `X25519MLKEM768:SecP384r1MLKEM1024/${CLASSIC_GROUPS}`
-    : CLASSIC_GROUPS;
+const GROUPS = "X25519MLKEM768:SecP384r1MLKEM1024/X25519:P-256:P-384:P-521";
 
 /** Reads a certificate or key file of at most 256 KiB. Rejects with UnusableFile. */
 export async function readPemFile(path: string): Promise<Buffer> {

@@ -1,6 +1,7 @@
 import type { V1Pod, V1PodTemplateSpec } from "@kubernetes/client-node";
 import { HOST_NAME_LABEL, SPREAD_REQUIRED } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
+import { secondsBetween } from "../observe/pod-problems.ts";
 import { selectorLabels } from "./metadata.ts";
 
 /**
@@ -45,7 +46,7 @@ export function withoutRequiredSpread(template: V1PodTemplateSpec): V1PodTemplat
 }
 
 /** Long enough for an autoscaler to add a host. */
-const MAX_SPREAD_WAIT_MS = 180_000;
+const MAX_SPREAD_WAIT_SECONDS = 180;
 
 /**
  * Whether the requirement has kept the pod from every host for too long, as it does if the host with the fewest pods is
@@ -53,11 +54,11 @@ const MAX_SPREAD_WAIT_MS = 180_000;
  */
 export function isBlockedBySpread(pod: V1Pod, now: string): boolean {
   const scheduling = pod.status?.conditions?.find(({ type }) => type === "PodScheduled");
-  const ageMs = Date.parse(now) - Date.parse(String(pod.metadata?.creationTimestamp));
+  const ageSeconds = secondsBetween(String(pod.metadata?.creationTimestamp), now);
   return (
     isSpreadRequired(pod) &&
     scheduling?.message?.includes("topology spread") === true &&
-    ageMs >= MAX_SPREAD_WAIT_MS
+    ageSeconds >= MAX_SPREAD_WAIT_SECONDS
   );
 }
 

@@ -13,10 +13,6 @@ import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-h
 import { readBlocks, readReadmeBlocks } from "../support/shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
-/**
- * The client supports older Node.js versions than the server. Set CLIENT_NODE to such a binary to test it.
- */
-const CLIENT_NODE = process.env["CLIENT_NODE"] ?? process.execPath;
 const run = promisify(execFile);
 
 /**
@@ -55,7 +51,7 @@ describe("the dynamokv npm package", function () {
   /** Runs a program in the directory where the package is installed. */
   async function runProgram(source: string): Promise<string> {
     const args = ["--input-type=module", "--eval", source];
-    return (await run(CLIENT_NODE, args, { cwd: shop })).stdout.trim();
+    return (await run(process.execPath, args, { cwd: shop })).stdout.trim();
   }
 
   it("depends only on undici and has no install scripts", () => {

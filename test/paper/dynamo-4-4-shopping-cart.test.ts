@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { emptyRecord, keepSiblings, type KeyRecord, merge, put } from "../../node/core/version/record.ts";
 import {
   ActorAllocator,
@@ -74,12 +74,12 @@ function add(replica: CartReplica, item: string): void {
 }
 
 describe("§4.4 the shopping cart", () => {
-  it('§4.4 an "add to cart" is never forgotten or rejected, regardless of network partitions', () => {
+  it('§4.4 an "add to cart" is never forgotten or rejected, regardless of network partitions', async () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant("add" as const), at: fc.nat({ max: 2 }) }),
       fc.record({ kind: fc.constant("exchange" as const), at: fc.nat({ max: 2 }), with: fc.nat({ max: 2 }) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
         const nodes = createReplicas();
         const added = new Set<string>();

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ddmin } from "./shrink.ts";
 import { scaled } from "../support/property-defaults.ts";
 
@@ -7,7 +7,7 @@ describe("simulator: shrinking", () => {
   it("keeps exactly the items that the failure requires", async () => {
     const requiredItems = fc.uniqueArray(fc.nat(39), { minLength: 1, maxLength: 6 });
     await fc.assert(
-      fc.asyncProperty(requiredItems, async (required) => {
+      fc.property(requiredItems, async (required) => {
         const all = Array.from({ length: 40 }, (_, i) => i);
         const remaining = await ddmin(all, (items) =>
           Promise.resolve(required.every((each) => items.includes(each))),

@@ -3,7 +3,7 @@
  * cases. To explore other cases, set PROPERTY_SEED (an integer) and PROPERTY_SCALE (a multiplier for every
  * run count).
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 export const PROPERTY_SEED = integerFromEnv("PROPERTY_SEED", 0);
 const PROPERTY_SCALE = integerFromEnv("PROPERTY_SCALE", 1);

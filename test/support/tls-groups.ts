@@ -6,8 +6,6 @@ import { expect } from "chai";
 
 /** Checks with real handshakes which key exchange a TLS server picks, and whether it costs an extra round trip. */
 
-const HAS_ML_KEM = process.versions.openssl.localeCompare("3.5", "en", { numeric: true }) >= 0;
-
 /** The OpenSSL configuration of a host on which servers send clients back for P-384, unless they name their groups. */
 export const PREFER_P384 = `nodejs_conf = init
 [init]
@@ -15,7 +13,7 @@ ssl_conf = ssl
 [ssl]
 system_default = defaults
 [defaults]
-Groups = ${HAS_ML_KEM ? "P-384/X25519:P-256" : "P-384:P-256"}
+Groups = P-384/X25519:P-256
 `;
 
 /** A HelloRetryRequest is a ServerHello whose random bytes begin like this (RFC 8446, section 4.1.3). */
@@ -33,12 +31,8 @@ const CASES = [
   { offered: "X25519:P-256:P-384:P-521", chosen: "X25519", isSentBack: false },
   { offered: "P-256:X25519:P-384", chosen: "P-256", isSentBack: false },
   { offered: "P-384", chosen: "P-384", isSentBack: false },
-  ...(HAS_ML_KEM
-    ? [
-        { offered: "X25519MLKEM768:X25519:P-384", chosen: "X25519MLKEM768", isSentBack: false },
-        { offered: "X25519:X25519MLKEM768:P-384", chosen: "X25519MLKEM768", isSentBack: true },
-      ]
-    : []),
+  { offered: "X25519MLKEM768:X25519:P-384", chosen: "X25519MLKEM768", isSentBack: false },
+  { offered: "X25519:X25519MLKEM768:P-384", chosen: "X25519MLKEM768", isSentBack: true },
 ];
 
 /** Rejects unless the server on this loopback port sends a client back for nothing but ML-KEM. */
@@ -59,7 +53,7 @@ async function handshake(port: number, servername: string, ecdhCurve: string): P
   const tcp = connect(port, "127.0.0.1");
   const readable = tcp.pipe(new PassThrough());
   tcp.on("data", (chunk: Buffer) => chunks.push(chunk));
-  const socket = Duplex.from({ readable, writable: tcp });
+  const socket = Duplex.from({ readable, writable: tcp } as never);
   const secure = connectTls({ socket, servername, ecdhCurve, rejectUnauthorized: false });
   await once(secure, "secureConnect");
   // Closing the connection aborts the streams in between.

@@ -66,7 +66,7 @@ export class PeerLink implements FrameSink {
     this.#queue = new FrameQueue({ ...limits, maxMessageBytes }, Buffer.allocUnsafe);
     this.#reader = new FrameReader(this, limits.maxMessageBytes);
     this.#maxIdleTicks = Math.ceil((limits.idleTimeoutMs * TICKS_PER_PING) / limits.pingIntervalMs);
-    socket.on("data", (chunk) => this.receive(chunk));
+    socket.on("data", (chunk: Buffer) => this.receive(chunk));
     socket.on("drain", () => this.flush());
     socket.on("error", (error) => this.#destroy(describeLinkError(error)));
     socket.on("close", () => this.#destroy("connection closed"));

@@ -50,7 +50,7 @@ build_node_image() {
   cpu=$(node -p process.arch)
   (
     cd "$scratch"
-    debootstrap --variant=minbase bookworm root >debootstrap.log
+    debootstrap --variant=minbase --include=libatomic1 bookworm root >debootstrap.log
     tar -C root --exclude=./var/cache/apt --exclude=./usr/share/doc -cf root.tar .
     cp "$PROJECT"/tools/node/package*.json .
     npm ci --include=optional --silent --ignore-scripts >/dev/null

@@ -15,13 +15,11 @@ fetch() {
   micromamba create -y -q -p "$fixtures/$1" -c conda-forge "$2" >/dev/null
 }
 
-fetch python python=3.12
-fetch go go-nocgo=1.24
+fetch python python=3.15
 # The machine's own Java may need a newer C library than the image has.
-fetch java openjdk=17
-[ -d jre ] || java/lib/jvm/bin/jlink --add-modules java.se,jdk.crypto.ec,jdk.unsupported --output jre
-unset GOROOT
-export PATH=$fixtures/go/bin:$PATH CGO_ENABLED=0 GOCACHE=$fixtures/go-cache
+fetch java openjdk=25
+[ -d jre ] || java/lib/jvm/bin/jlink --add-modules java.se,jdk.unsupported --output jre
+export CGO_ENABLED=0
 go build -C "$PROJECT/examples/binding" -o "$fixtures/cart-go" cart.go
 if [ ! -f monitoring.coreos.com_prometheusrules.yaml ]; then
   go mod download $PROMETHEUS_OPERATOR

@@ -28,7 +28,7 @@ DNS_CACHE_SECONDS=${DNS_CACHE_SECONDS:-30}
 # All hosts share one kernel and therefore one registry. It uses plain HTTP, which Kubernetes allows for localhost.
 REGISTRY=localhost:5000
 # build.sh builds this base image only if it is missing, so raise the last number when you change its contents.
-NODE_IMAGE=localhost/node:24-bookworm-slim-3
+NODE_IMAGE=localhost/node:26-bookworm-slim
 
 export KUBECONFIG=$DIR/conf/admin.kubeconfig PATH=$BIN:$PROGRAM_DIR/bin:$PATH
 # For buildah, which builds images without a daemon.

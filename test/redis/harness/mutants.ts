@@ -3,18 +3,11 @@
  * if any.
  */
 import { readFileSync } from "node:fs";
-import module, { type ResolveFnOutput } from "node:module";
+import { registerHooks } from "node:module";
 import type * as OperationsModule from "../../../node/core/requests/operations.ts";
 import type * as KeyspaceModule from "../../../node/redis/keyspace.ts";
 import type * as RespModule from "../../../node/redis/resp.ts";
 
-/** `registerHooks` exists since Node.js 22.15, but not in our version of @types/node. */
-type Resolve = (specifier: string) => ResolveFnOutput;
-const { registerHooks } = module as unknown as {
-  registerHooks(hooks: {
-    resolve(specifier: string, context: unknown, next: Resolve): ResolveFnOutput;
-  }): void;
-};
 // The classes in the node's bundle cannot be patched, so it must run the compiled modules instead.
 registerHooks({
   resolve: (specifier, _, next) => next(specifier.replace(/\/node\/bundle\.js$/, "/node/process.js")),

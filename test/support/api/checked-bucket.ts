@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type BucketKind, bucketKind } from "../../../common/api/http.ts";
 import { attempt, type JsonNodes, type JsonResponse, type RequestParts, toMs } from "./json-requests.ts";
 import {
@@ -33,7 +33,7 @@ export function itBehavesLikeAPlainMap(
         minLength: size.steps,
         maxLength: size.steps,
       });
-      const pending = [...fc.sample(fc.noBias(sequence), size.sequences).entries()];
+      const pending = [...(await fc.sample(fc.noBias(sequence), { numRuns: size.sequences })).entries()];
       while (pending.length > 0)
         await withNodes(async (nodes) => {
           // They run side by side, because each spends much of its time waiting for values to expire.

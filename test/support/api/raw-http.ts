@@ -39,7 +39,7 @@ export class RawConnection {
   constructor({ host, port, certificate }: RawTarget) {
     this.socket =
       certificate === undefined ? connect(port, host) : connectTls({ port, host, ca: certificate.ca });
-    this.socket.on("data", (chunk) => {
+    this.socket.on("data", (chunk: Buffer) => {
       this.#chunks.push(chunk);
       this.#length += chunk.length;
       if (this.#length >= this.#lengthNeeded) this.#wake();

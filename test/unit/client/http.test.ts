@@ -91,9 +91,9 @@ describe("HttpConnections", () => {
 });
 
 describe("keyPath", () => {
-  it("round-trips any bytes through the node's path parser", () => {
+  it("round-trips any bytes through the node's path parser", async () => {
     const name = (maxLength: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ minLength: 1, maxLength });
-    fc.assert(
+    await fc.assert(
       fc.property(name(255), name(1024), (bucket, key) => {
         const target = parseKvTarget(keyPath({ bucket, key }));
         expect(Buffer.compare(target.bucket, bucket)).to.equal(0);

@@ -69,9 +69,9 @@ describe("EndpointPool", () => {
 describe("key positions in the client", () => {
   const hash = { md5: (bytes: Uint8Array): Uint8Array => createHash("md5").update(bytes).digest() };
 
-  it("match the positions that the nodes compute", () => {
+  it("match the positions that the nodes compute", async () => {
     const name = fc.uint8Array({ maxLength: 300 });
-    fc.assert(
+    await fc.assert(
       fc.property(name, name, (bucket, key) => {
         const ours = positionOf(bucket, key);
         expect(Buffer.from(ours).toString("hex")).to.equal(

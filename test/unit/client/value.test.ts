@@ -1,6 +1,6 @@
 import { runInNewContext } from "node:vm";
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Sibling } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import { encodeValue, type Value } from "../../../client/value.ts";
@@ -20,10 +20,10 @@ function store(value: Value): Sibling {
 }
 
 describe("Value", () => {
-  it("reads back any JSON value exactly, including -0, large numbers and lone surrogates", () => {
+  it("reads back any JSON value exactly, including -0, large numbers and lone surrogates", async () => {
     const examples: [unknown][] = [[-0], [2 ** 60], [1e21], [{ "\ud800": "\udfff" }]];
     const roundTrip = (value: unknown): void => void expect(store([value]).json()).to.deep.equal([value]);
-    fc.assert(fc.property<[unknown]>(fc.jsonValue(), roundTrip), { examples });
+    await fc.assert(fc.property<[unknown]>(fc.jsonValue(), roundTrip), { examples });
   });
 
   it("accepts interfaces, objects with toJSON, undefined properties and objects of other realms", () => {

@@ -1,7 +1,6 @@
 module dynamokv.io/bench/overload/callers/go
 
-// A module of this version does not offer ML-KEM.
-go 1.23
+go 1.27.0
 
 require dynamokv.io/client/go v0.0.0
 

@@ -1,6 +1,6 @@
 module dynamokv.io/test/contract/drivers/go
 
-go 1.23
+go 1.27.0
 
 require dynamokv.io/client/go v0.0.0
 

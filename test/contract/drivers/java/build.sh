@@ -16,9 +16,9 @@ MAVEN_OPTS="$light ${MAVEN_OPTS:-}" mvn --batch-mode --quiet --file client/java 
   dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$PWD/$files/lib"
 # For test/contract/java.ts.
 MAVEN_OPTS="$light ${MAVEN_OPTS:-}" mvn --batch-mode --quiet --file client/java dependency:copy \
-  -Dartifact=com.fasterxml.jackson.core:jackson-annotations:2.21 -DoutputDirectory="$PWD/$files/test-lib"
+  -Dartifact=com.fasterxml.jackson.core:jackson-annotations:2.23 -DoutputDirectory="$PWD/$files/test-lib"
 cp -R client/java/target/classes "$files/classes"
-javac --release 17 -cp "$files/classes:$files/lib/*" -d "$files/driver" test/contract/drivers/java/Driver.java
+javac --release 25 -cp "$files/classes:$files/lib/*" -d "$files/driver" test/contract/drivers/java/Driver.java
 
 cat >"$driver" <<SCRIPT
 #!/bin/sh

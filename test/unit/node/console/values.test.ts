@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { diffLines, expiryQuery, suggestMergedValue, formatValue } from "../../../../node/console/values.ts";
 
 describe("console values", () => {
@@ -18,8 +18,8 @@ describe("console values", () => {
     expect(format(undefined)).to.deep.equal({ text: "(not text)", details: "no content type, 4 bytes" });
   });
 
-  it("indents like JSON.stringify but preserves all digits and the field order", () => {
-    fc.assert(
+  it("indents like JSON.stringify but preserves all digits and the field order", async () => {
+    await fc.assert(
       fc.property(
         fc.jsonValue({ maxDepth: 5 }),
         (value) => format(JSON.stringify(value)).text === JSON.stringify(value, undefined, 2),

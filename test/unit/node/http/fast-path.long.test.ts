@@ -2,7 +2,7 @@ import { createServer, type IncomingMessage } from "node:http";
 import { type AddressInfo, connect, Socket } from "node:net";
 import { setImmediate as turn, setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { SIBLINGS_TYPE } from "../../../../common/api/http.ts";
 import { parseFastRequest } from "../../../../node/http/fast-path.ts";
 import { scaled } from "../../../support/property-defaults.ts";
@@ -105,7 +105,7 @@ describe("parseFastRequest", () => {
     let fastRequests = 0;
     try {
       await fc.assert(
-        fc.asyncProperty(text, async (sent) => {
+        fc.property(text, async (sent) => {
           const parsed = parse(sent);
           if (parsed === undefined) return;
           fastRequests += 1;
@@ -458,7 +458,7 @@ describe("fast path connections", () => {
     const joins = fc.constantFrom(true, false, false, false);
     try {
       await fc.assert(
-        fc.asyncProperty(
+        fc.property(
           fc.array(fc.tuple(message, splitOffset, joins), { maxLength: 8 }),
           last,
           async (messages, end) => {

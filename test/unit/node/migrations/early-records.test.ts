@@ -1,6 +1,6 @@
 import { readFileSync } from "node:fs";
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteWriter, tryDecode } from "../../../../node/core/codec/bytes.ts";
 import { decode, encode } from "../../../../node/core/codec/codec.ts";
 import { decodeRecord, encodeRecord } from "../../../../node/core/version/codec.ts";
@@ -35,7 +35,7 @@ describe("the conversion of early records", () => {
       expect(upgradeEarlyRecord(upgraded, schema), "a second conversion").to.equal(undefined);
     });
 
-  it("tells an early record from a current one, whatever its rank", () => {
+  it("tells an early record from a current one, whatever its rank", async () => {
     // These also decode as a current record with an unknown field.
     const ambiguous = [0x01_05_03_00, 0x01_7f_03_ff, 0x02_05_00_06];
     expect(tryDecode(() => decodeRecord(earlyRow("key", VALUE, ambiguous[0]).record))).to.not.equal(
@@ -44,7 +44,7 @@ describe("the conversion of early records", () => {
     const small = fc
       .array(fc.nat(8), { minLength: 4, maxLength: 4 })
       .map((bytes) => Buffer.from(bytes).readUInt32BE());
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.nat(2 ** 32 - 1), small, fc.constantFrom(...ambiguous)), (tieBreak) => {
         const upgraded = upgradeEarlyRecord(earlyRow("key", VALUE, tieBreak).record, 6)!;
         expect(decodeRecord(upgraded).siblings[0]).to.nested.include({

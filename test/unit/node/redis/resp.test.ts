@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   CLIENT_LIMITS,
   CommandReader,
@@ -32,9 +32,9 @@ describe("CommandReader", () => {
     return found;
   }
 
-  it("parses commands wherever the chunks are split", () => {
+  it("parses commands wherever the chunks are split", async () => {
     const command = fc.array(fc.uint8Array({ maxLength: 40 }), { minLength: 1, maxLength: 5 });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(command, { maxLength: 5 }), fc.array(fc.nat(300)), (commands, cuts) => {
         reader = new CommandReader();
         reader.limits = CLIENT_LIMITS;

@@ -1,6 +1,6 @@
 import { hash } from "node:crypto";
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { roundCursor } from "../../../../node/server/scan-cursor.ts";
 import type { PageResult } from "../../../../node/core/coordinator/types.ts";
 import { until } from "../../../support/until.ts";
@@ -20,8 +20,8 @@ function getCursor(result: PageResult): Buffer {
 }
 
 describe("roundCursor", () => {
-  it("stays after the page's start and its last record, and never passes the position that was read", () => {
-    fc.assert(
+  it("stays after the page's start and its last record, and never passes the position that was read", async () => {
+    await fc.assert(
       fc.property(
         fc.uniqueArray(fc.string(), { minLength: 3, maxLength: 3 }),
         fc.nat(15),

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { parseQuantity } from "../../../../operator/api/quantity.ts";
 import { quotaSchema } from "../../../../operator/api/v1beta1/bucket-settings.ts";
 
@@ -29,8 +29,8 @@ describe("operator: parseQuantity", () => {
     ]);
   });
 
-  it("returns the same value when Kubernetes rewrites a quantity in milli units", () => {
-    fc.assert(
+  it("returns the same value when Kubernetes rewrites a quantity in milli units", async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 99_999 }), (hundredths) => {
         const thousandths = BigInt(hundredths) * 10n * 2n ** 30n;
         expect(parseQuantity(`${hundredths / 100}Gi`)).to.equal(parseQuantity(`${thousandths}m`));
@@ -45,10 +45,10 @@ describe("operator: parseQuantity", () => {
 });
 
 describe("operator: the pattern of a quota", () => {
-  it("matches only quantities that the nodes accept", () => {
+  it("matches only quantities that the nodes accept", async () => {
     const property = fc.property(fc.stringMatching(new RegExp(quotaSchema.pattern)), (quota) => {
       expect(parseQuantity(quota)).to.be.within(1, 2 ** 50);
     });
-    fc.assert(property, { numRuns: 1_000 });
+    await fc.assert(property, { numRuns: 1_000 });
   });
 });

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { LOST_ANNOTATION } from "../../../../operator/api/v1beta1/annotations.ts";
 import { podNameOf } from "../../../../operator/observe/members.ts";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
@@ -183,7 +183,7 @@ const RUNS = { seed: 1, numRuns: 5_000 };
 describe("operator: data safety", function () {
   this.timeout(120_000);
 
-  it("destroys a volume only if its node reports it empty or responding members hold its data", () => {
+  it("destroys a volume only if its node reports it empty or responding members hold its data", async () => {
     const kinds = new Set<Step["kind"]>();
     const property = fc.property(anyScenario, (scenario) => {
       const { slots, members, replicas, writeQuorum } = scenario;
@@ -204,11 +204,11 @@ describe("operator: data safety", function () {
         if (slots[index]!.claim === "host gone") expect(writeQuorum, `W: ${step.message}`).to.be.above(1);
       }
     });
-    fc.assert(property, RUNS);
+    await fc.assert(property, RUNS);
     expect([...kinds]).to.include.members(["replace_volume", "delete_claim", "restart_pod"]);
   });
 
-  it("bootstraps a ring only if the cluster never had one and no volume holds data", () => {
+  it("bootstraps a ring only if the cluster never had one and no volume holds data", async () => {
     let bootstraps = 0;
     const property = fc.property(anyScenario, (scenario) => {
       if (nextStep(observe(scenario)).kind !== "bootstrap_ring") return;
@@ -216,7 +216,7 @@ describe("operator: data safety", function () {
       expect(scenario.members === 0 || scenario.isAdopted, "is its first ring").to.equal(true);
       expect([...scenario.slots.keys()].filter((index) => holdsData(scenario, index))).to.deep.equal([]);
     });
-    fc.assert(property, RUNS);
+    await fc.assert(property, RUNS);
     expect(bootstraps).to.be.above(0);
   });
 

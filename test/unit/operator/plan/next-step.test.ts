@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import {
@@ -297,14 +297,14 @@ describe("operator: rollout", () => {
     expect(nextStep({ ...observed, reports })).to.include({ kind: "restart_pod" });
   });
 
-  it("never restarts a healthy pod while another one is down", () => {
+  it("never restarts a healthy pod while another one is down", async () => {
     const anyOverrides: fc.Arbitrary<NodeOverrides> = fc.record({
       ready: fc.boolean(),
       upToDate: fc.boolean(),
       terminating: fc.boolean(),
       hintsPending: fc.constantFrom(0, 1),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(anyOverrides, { minLength: 3, maxLength: 3 }), (nodeOverrides) => {
         const step = nextStep(makeObservedState(makeCluster(), nodeOverrides));
         if (step.kind !== "restart_pod") return;

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { AdminRing } from "../../../../common/api/admin.ts";
 import { RESTARTED_AT } from "../../../../operator/api/v1beta1/annotations.ts";
 import type { DynamoClusterSpec } from "../../../../operator/api/v1beta1/cluster.ts";
@@ -147,7 +147,7 @@ describe("operator: a rollout across zones", () => {
     expect(restarted(failing)).to.deep.equal(ZONE_B);
   });
 
-  it("never takes two owners of a partition, in any layout", () => {
+  it("never takes two owners of a partition, in any layout", async () => {
     let groups = 0;
     const layout = fc.record({
       size: fc.integer({ min: 5, max: 14 }),
@@ -165,7 +165,7 @@ describe("operator: a rollout across zones", () => {
       for (const owners of readOwners(latestRing(nodes)!))
         expect(owners.filter((id) => down.includes(id))).to.have.length.at.most(1);
     });
-    fc.assert(property, { examples: [[{ size: 9, zones: 3, factor: 3, updated: 1 }]] });
+    await fc.assert(property, { examples: [[{ size: 9, zones: 3, factor: 3, updated: 1 }]] });
     expect(groups).to.be.above(0);
   });
 });

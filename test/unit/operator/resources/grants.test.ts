@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Principal } from "../../../../node/core/auth/acl.ts";
 import { checkBuckets } from "../../../../node/core/ring/document.ts";
 import type { DynamoBucket } from "../../../../operator/api/v1beta1/bucket.ts";
@@ -50,7 +50,7 @@ describe("operator: a DynamoBucket of a Redis database", () => {
 });
 
 describe("operator: a grant", () => {
-  it("contains a pattern only if the nodes allow nothing through it that the grant does not", () => {
+  it("contains a pattern only if the nodes allow nothing through it that the grant does not", async () => {
     const name = fc.string({ unit: fc.constantFrom("a", ".", ".doc", ".lww", ".d"), maxLength: 3 });
     const pattern = fc.tuple(name, fc.constantFrom("", "*")).map((parts) => parts.join(""));
     const allows = (granted: string, text: string): boolean =>
@@ -59,7 +59,7 @@ describe("operator: a grant", () => {
       expect(containsPattern(outer, text)).to.equal(allows(outer, text));
       if (containsPattern(outer, inner) && allows(inner, text)) expect(allows(outer, text)).to.equal(true);
     });
-    fc.assert(property, { numRuns: 2_000, examples: [["a.*", "a.doc*", "a.doc"]] });
+    await fc.assert(property, { numRuns: 2_000, examples: [["a.*", "a.doc*", "a.doc"]] });
   });
 
   it("gives no namespace the Redis databases, or the prefix under which others have their buckets", () => {

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
@@ -310,7 +310,7 @@ describe("operator: status", () => {
     expect(times.get("Available")).to.equal("2026-01-01T00:00:00Z");
   });
 
-  it("never contradicts itself", () => {
+  it("never contradicts itself", async () => {
     const anyOverrides: fc.Arbitrary<NodeOverrides> = fc.record({
       ready: fc.boolean(),
       upToDate: fc.boolean(),
@@ -318,7 +318,7 @@ describe("operator: status", () => {
       terminating: fc.boolean(),
       missing: fc.constantFrom(undefined, undefined, "pod", "response") as fc.Arbitrary<"pod">,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(anyOverrides, { minLength: 3, maxLength: 3 }), (nodeOverrides) => {
         const status = statusOf(makeObservedState(makeCluster(), nodeOverrides));
         const isTrue = (type: string) =>

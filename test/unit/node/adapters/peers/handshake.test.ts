@@ -398,7 +398,7 @@ describe("TLS between peers", () => {
   it("sends no hello to a server with a certificate, even one signed by a trusted CA", async () => {
     const receivedData: Buffer[] = [];
     const server = createTlsServer(certificate("first"), (socket) =>
-      socket.on("error", () => {}).on("data", (bytes) => receivedData.push(bytes)),
+      socket.on("error", () => {}).on("data", (bytes: Buffer) => receivedData.push(bytes)),
     ).on("tlsClientError", () => {});
     server.listen(0, "127.0.0.1");
     await once(server, "listening");

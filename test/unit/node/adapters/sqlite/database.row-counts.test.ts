@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
 import { encodeRecord } from "../../../../../node/core/version/codec.ts";
@@ -45,9 +45,9 @@ describe("SqliteDatabase: running counts", () => {
     }
   }
 
-  it("follow writes, deletes and rollbacks", () => {
+  it("follow writes, deletes and rollbacks", async () => {
     const change = fc.tuple(fc.constantFrom("a", "b", "c"), fc.constantFrom("value", "tombstone", "remove"));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(change), fc.boolean(), (changes, isCommitted) => {
         database.begin();
         for (const [name, kind] of changes)

@@ -1,6 +1,6 @@
 import { MessageChannel } from "node:worker_threads";
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { PortPipe } from "../../../../../node/adapters/sqlite/worker.ts";
 import { ByteWriter, MAX_POOLED_BYTES } from "../../../../../node/core/codec/bytes.ts";
 
@@ -10,12 +10,12 @@ describe("PortPipe", () => {
     fc.constantFrom(0, MAX_POOLED_BYTES, MAX_POOLED_BYTES + 1),
   );
 
-  it("delivers exactly the bytes of each message, although messages that are written together share buffers", () => {
+  it("delivers exactly the bytes of each message, although messages that are written together share buffers", async () => {
     const { port1, port2 } = new MessageChannel();
     const [sender, receiver] = [new PortPipe(port1), new PortPipe(port2)];
     const received: Uint8Array[] = [];
     receiver.onMessage((message) => received.push(message));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.record({ capacity: size, length: size, byte: fc.nat(255) })), (messages) => {
         const contents = messages.map(({ length, byte }) => Buffer.alloc(length, byte));
         const writers = messages.map(({ capacity }) => new ByteWriter(capacity));

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type AclDocument,
   decodeDocument,
@@ -116,7 +116,7 @@ describe("ACL document", () => {
       expect(findConflicts(merged)).to.have.length(isConflict ? 1 : 0);
     });
 
-  it("applies every update exactly, and merges to the same bytes in any order", () => {
+  it("applies every update exactly, and merges to the same bytes in any order", async () => {
     const user = fc.record(
       {
         passwords: fc.subarray([password("a"), password("b", 2030)], { minLength: 1 }),
@@ -130,7 +130,7 @@ describe("ACL document", () => {
       users: fc.dictionary(fc.constantFrom("ada", "constructor", "7"), user),
     });
     const steps = fc.array(fc.tuple(fc.nat(2), fc.oneof(fc.nat(2), anyRules.map(checkAccessRules))));
-    fc.assert(
+    await fc.assert(
       fc.property(steps, (history) => {
         const nodes: AclDocument[] = [EMPTY_ACL, EMPTY_ACL, EMPTY_ACL];
         for (const [i, step] of history) {

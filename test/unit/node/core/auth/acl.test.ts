@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   Access,
   AccessInvalid,
@@ -12,10 +12,10 @@ import { OTHER_PASSWORD, PASSWORD, rulesFor, sha256 } from "./acl-fixtures.ts";
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 describe("ACL", () => {
-  it("matches a bucket exactly, or by prefix if the pattern ends in an asterisk", () => {
+  it("matches a bucket exactly, or by prefix if the pattern ends in an asterisk", async () => {
     // A small alphabet makes shared prefixes likely.
     const name = fc.string({ unit: fc.constantFrom("a", "b", "*", "é"), minLength: 1, maxLength: 4 });
-    fc.assert(
+    await fc.assert(
       fc.property(name, name, (pattern, bucket) => {
         const expected = pattern.endsWith("*") ? bucket.startsWith(pattern.slice(0, -1)) : bucket === pattern;
         const principal = new Principal("shop", [{ name: pattern, permissions: ["read"] }]);
@@ -178,9 +178,9 @@ describe("ACL validation", () => {
 });
 
 describe("UTC time parser", () => {
-  it("agrees with Date", () => {
+  it("agrees with Date", async () => {
     const range = { min: new Date("0001-01-01T00:00:00Z"), max: new Date("9999-12-31T23:59:59.999Z") };
-    fc.assert(
+    await fc.assert(
       fc.property(fc.date({ ...range, noInvalidDate: true }), (date) => {
         expect(parseUtcMs(date.toISOString())).to.equal(date.getTime());
       }),

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 /**
  * Code point ranges for arbitrary Unicode text, so that characters of one, two, three and four UTF-8 bytes

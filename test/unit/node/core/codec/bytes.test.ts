@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   ByteReader,
   fromLatin1,
@@ -19,7 +19,7 @@ function readerOf(...bytes: readonly number[]): ByteReader {
 }
 
 describe("ByteReader", () => {
-  it("round-trips every varint from 0 to 2^53-1", () => {
+  it("round-trips every varint from 0 to 2^53-1", async () => {
     const edges = [
       0,
       127,
@@ -32,7 +32,7 @@ describe("ByteReader", () => {
       2 ** 49,
       Number.MAX_SAFE_INTEGER,
     ];
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.constantFrom(...edges), fc.maxSafeNat()), (value) => {
         const reader = new ByteReader(new ByteWriter(1).varint(value).finish());
         expect(reader.varint()).to.equal(value);
@@ -55,7 +55,7 @@ describe("ByteReader", () => {
     expect(() => readerOf().varint()).to.throw(MalformedBytes, "truncated input");
   });
 
-  it("round-trips text of any length and script, including a byte order mark", () => {
+  it("round-trips text of any length and script, including a byte order mark", async () => {
     const texts = fc.oneof(
       anyText(100),
       fc.string({ unit: "grapheme-ascii", maxLength: 100 }),
@@ -69,7 +69,7 @@ describe("ByteReader", () => {
         "\0",
       ),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(texts, (text) => {
         const reader = new ByteReader(new ByteWriter(1).text(text).finish());
         expect(reader.text(MAX_BYTES)).to.equal(text);
@@ -136,7 +136,7 @@ describe("ByteReader", () => {
 });
 
 describe("ByteWriter", () => {
-  it("writes what ByteReader reads back, for any initial capacity", () => {
+  it("writes what ByteReader reads back, for any initial capacity", async () => {
     const item = fc.oneof(
       fc.record({ kind: fc.constant("u8" as const), value: fc.nat({ max: 0xff }) }),
       fc.record({ kind: fc.constant("u32" as const), value: fc.nat({ max: 0xffff_ffff }) }),
@@ -144,7 +144,7 @@ describe("ByteWriter", () => {
       fc.record({ kind: fc.constant("bytes" as const), value: fc.uint8Array() }),
       fc.record({ kind: fc.constant("text" as const), value: anyText(10) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(item), fc.nat({ max: 64 }), (items, capacity) => {
         const writer = new ByteWriter(capacity);
         for (const { kind, value } of items) (writer[kind] as (value: unknown) => ByteWriter)(value);
@@ -172,8 +172,8 @@ describe("ByteWriter", () => {
     }
   });
 
-  it("computes the encoded length of a varint", () => {
-    fc.assert(
+  it("computes the encoded length of a varint", async () => {
+    await fc.assert(
       fc.property(fc.maxSafeNat(), (value) => {
         expect(varintBytes(value)).to.equal(new ByteWriter().varint(value).length);
       }),

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { encodeUtf8, MalformedBytes, tryDecode } from "../../../../../node/core/codec/bytes.ts";
 import {
   compactJson,
@@ -19,7 +19,7 @@ function tryParse(text: string): unknown {
 }
 
 describe("JSON as text", () => {
-  it("accepts exactly what JSON.parse accepts, with the same meaning", () => {
+  it("accepts exactly what JSON.parse accepts, with the same meaning", async () => {
     const tokens = [
       ...'[]{},:"\\/ \t\n\r\f\x1f\x7f-+.01eEaué'.split(""),
       "true",
@@ -38,7 +38,7 @@ describe("JSON as text", () => {
           .toSpliced(at % json.length, removed, inserted)
           .join(""),
       );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.string({ unit: token, maxLength: 5 }), mutated), (text) => {
         const result = tryDecode(() => compact(text));
         expect(result && JSON.parse(result)).to.deep.equal(tryParse(text));
@@ -60,8 +60,8 @@ describe("JSON as text", () => {
     expect(() => compactJson(Uint8Array.of(0x22, 0xff, 0x22))).to.throw(MalformedBytes);
   });
 
-  it("splits arrays and objects, unless they have too many parts", () => {
-    fc.assert(
+  it("splits arrays and objects, unless they have too many parts", async () => {
+    await fc.assert(
       fc.property(fc.dictionary(fc.string(), fc.jsonValue({ maxDepth: 3 })), (object) => {
         const fields = Object.entries(object).map(([name, value]) => [name, JSON.stringify(value)]);
         expect([...splitObject(JSON.stringify(object), fields.length)!]).to.deep.equal(fields);
@@ -72,9 +72,9 @@ describe("JSON as text", () => {
     expect([splitArray("[1,2]", 1), splitObject('{"a":1,"a":2}', 1)]).to.deep.equal([undefined, undefined]);
   });
 
-  it("measures a string as JSON.stringify writes it", () => {
+  it("measures a string as JSON.stringify writes it", async () => {
     const unit = fc.constantFrom(...'a"\\\n\x01\x7fé€'.split(""), "\ud83d", "\ude00");
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string({ unit }), (text) => {
         expect(quotedBytes(text)).to.equal(Buffer.byteLength(JSON.stringify(text)));
       }),

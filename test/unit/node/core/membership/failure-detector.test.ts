@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type PeerStatusChange,
   DETECTOR,
@@ -275,12 +275,12 @@ describe("failure detector", () => {
     expect(harness.stalls).to.equal(1);
   });
 
-  it("does not flap when an overloaded peer's event loop blocks for up to 500 ms at a time", () => {
+  it("does not flap when an overloaded peer's event loop blocks for up to 500 ms at a time", async () => {
     const stalls = fc.array(fc.tuple(fc.integer({ min: 50, max: 500 }), fc.integer({ min: 50, max: 300 })), {
       minLength: 20,
       maxLength: 60,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(stalls, (episodes) => {
         const harness = new DetectorHarness();
         for (const [blockedMs, runningMs] of episodes) {
@@ -299,7 +299,7 @@ describe("failure detector", () => {
     );
   });
 
-  it("keeps each peer's status consistent with its traffic for any sequence of events", () => {
+  it("keeps each peer's status consistent with its traffic for any sequence of events", async () => {
     const events = fc.array(
       fc.record({
         kind: fc.constantFrom("sent", "received", "responded", "advance", "stall", "disconnect", "connect"),
@@ -307,7 +307,7 @@ describe("failure detector", () => {
       }),
       { maxLength: 80 },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(events, (steps) => {
         const harness = new DetectorHarness();
         let connected = true;

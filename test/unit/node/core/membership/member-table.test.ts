@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { InvalidField, validator } from "../../../../../node/core/codec/schema.ts";
 import {
   compareEntryVersions,
@@ -78,12 +78,12 @@ describe("member table", () => {
     expect(peer.get(nodeId(0))).to.include({ address: "10.7.7.7:7080", incarnation: 9_001 });
   });
 
-  it("keeps the newest entry regardless of arrival order", () => {
+  it("keeps the newest entry regardless of arrival order", async () => {
     const states = fc.array(
       fc.record({ incarnation: fc.integer({ min: 1, max: 4 }), version: fc.integer({ min: 1, max: 4 }) }),
       { minLength: 1, maxLength: 30 },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(states, (order) => {
         const table = makeTable(0);
         let newest: MemberEntry | undefined;
@@ -98,7 +98,7 @@ describe("member table", () => {
     );
   });
 
-  it("converges after a full exchange, for any history", () => {
+  it("converges after a full exchange, for any history", async () => {
     const steps = fc.array(
       fc.record({
         kind: fc.constantFrom("gossip", "gossip", "change", "restart"),
@@ -108,7 +108,7 @@ describe("member table", () => {
       }),
       { maxLength: 60 },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(steps, (order) => {
         const tables = [0, 1, 2, 3, 4].map((n) => makeTable(n));
         order.forEach(({ kind, a, b, incarnation }, step) => {

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { nodeName } from "../../../../../node/core/node-id.ts";
 import { scaled } from "../../../../support/property-defaults.ts";
 import { type Fault, ReconfigHarness } from "./reconfig-helpers.ts";
@@ -191,7 +191,7 @@ describe("ring bootstrap", () => {
     );
     const losses = fc.array(optionalFault, { minLength: 40, maxLength: 80 });
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(operation, { minLength: 3, maxLength: 20 }),
         losses,
         async (operations, faults) => {

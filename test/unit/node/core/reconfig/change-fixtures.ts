@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type ChangePlan, type ChangeRequest, planChange } from "../../../../../node/core/reconfig/plan.ts";
 import type { Ring, RingMember } from "../../../../../node/core/ring/ring.ts";
 import { member, makeMembers, makeRing, ringStoreId } from "../../../../support/virtual/ring-fixtures.ts";

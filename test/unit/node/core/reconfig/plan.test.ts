@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type ChangeRequest,
   MAX_CHANGED_NODES,
@@ -16,8 +16,8 @@ import { changeScenarios, join, leave, mustPlan, replace, ringAfter } from "./ch
 const spread = (loads: readonly number[]): number => Math.max(...loads) - Math.min(...loads);
 
 describe("change plan", () => {
-  it("gives every partition min(N, members) distinct owners, in distinct zones where possible", () => {
-    fc.assert(
+  it("gives every partition min(N, members) distinct owners, in distinct zones where possible", async () => {
+    await fc.assert(
       fc.property(changeScenarios, ({ ring, request }) => {
         const after = ringAfter(ring, mustPlan(ring, request));
         const zoneOf = new Map(after.members.map(({ id, zone }) => [id, zone]));
@@ -32,8 +32,8 @@ describe("change plan", () => {
     );
   });
 
-  it("assigns no partition to a leaving node, and balances loads to within one inside each zone", () => {
-    fc.assert(
+  it("assigns no partition to a leaving node, and balances loads to within one inside each zone", async () => {
+    await fc.assert(
       fc.property(changeScenarios, ({ ring, request }) => {
         fc.pre(request.type !== "replace");
         const plan = mustPlan(ring, request);
@@ -47,8 +47,8 @@ describe("change plan", () => {
     );
   });
 
-  it("does not depend on the order of the nodes in the request", () => {
-    fc.assert(
+  it("does not depend on the order of the nodes in the request", async () => {
+    await fc.assert(
       fc.property(changeScenarios, ({ ring, request: { type, joining, leaving } }) => {
         const plan = mustPlan(ring, { type, joining, leaving });
         const reversed = { type, joining: [...joining].reverse(), leaving: [...leaving].reverse() };
@@ -83,8 +83,8 @@ describe("change plan", () => {
       expect(new Set(owners.map((id) => zoneOf.get(id))).size).to.equal(3);
   });
 
-  it("restores the old members and nearly the old owners when a node joins and then leaves", () => {
-    fc.assert(
+  it("restores the old members and nearly the old owners when a node joins and then leaves", async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 3, max: 40 }), fc.integer({ min: 0, max: 3 }), (count, zones) => {
         const members = makeMembers(count, zones);
         const ring = makeRing({ members });
@@ -111,8 +111,8 @@ describe("change plan", () => {
 const previewOf = (ring: Ring, request: ChangeRequest) => previewChange(ring, mustPlan(ring, request));
 
 describe("change preview", () => {
-  it("lists exactly the replicas that each node gains", () => {
-    fc.assert(
+  it("lists exactly the replicas that each node gains", async () => {
+    await fc.assert(
       fc.property(changeScenarios, ({ ring, request }) => {
         const plan = mustPlan(ring, request);
         const { transfers, minReplicasMoved, nodes } = previewChange(ring, plan);

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
 import { previewChange } from "../../../../../node/core/reconfig/plan.ts";
 import {
@@ -59,8 +59,8 @@ describe("ring change steps", () => {
     expect(admitted).to.include({ epoch: 3, minAcceptedEpoch: 2 });
   });
 
-  it("restore the previous members, owners and states on cancel", () => {
-    fc.assert(
+  it("restore the previous members, owners and states on cancel", async () => {
+    await fc.assert(
       fc.property(changeScenarios, ({ ring, request }) => {
         const { members, owners, change } = applyChange(ring, request).canceled;
         expect({ members, owners, change }).to.deep.equal({
@@ -154,8 +154,8 @@ describe("ring change steps", () => {
   for (const [title, ring, step, code] of illegal)
     it(`reject ${title}`, () => expect(codeOf(ring, step)).to.equal(code));
 
-  it("can be inferred from the documents that they produce", () => {
-    fc.assert(
+  it("can be inferred from the documents that they produce", async () => {
+    await fc.assert(
       fc.property(changeScenarios, ({ ring, request }) => {
         const epochs = applyChange(ring, request);
         const kinds = [

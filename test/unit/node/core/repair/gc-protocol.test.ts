@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { decode, encode } from "../../../../../node/core/codec/codec.ts";
 import {
@@ -52,15 +52,15 @@ function decodeOrReject<T>(read: () => T): T | "rejected" {
 }
 
 describe("tombstone GC messages", () => {
-  it("round-trip, and are rejected if truncated", () => {
-    fc.assert(
+  it("round-trip, and are rejected if truncated", async () => {
+    await fc.assert(
       fc.property(request, (message) => {
         const body = encode(gcRequestCodec, message);
         expect(decode(gcRequestCodec, body)).to.deep.equal(message);
         expect(decodeOrReject(() => decode(gcRequestCodec, body.subarray(0, -1)))).to.equal("rejected");
       }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(response, (message) => {
         const body = encode(gcResponseCodec, message);
         expect(decode(gcResponseCodec, body)).to.deep.equal(message);
@@ -69,8 +69,8 @@ describe("tombstone GC messages", () => {
     );
   });
 
-  it("decode or throw MalformedBytes for any bytes", () => {
-    fc.assert(
+  it("decode or throw MalformedBytes for any bytes", async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         decodeOrReject(() => decode(gcRequestCodec, bytes));
         decodeOrReject(() => decode(gcResponseCodec, bytes));
@@ -78,8 +78,8 @@ describe("tombstone GC messages", () => {
     );
   });
 
-  it("are rejected if they contain too many rows", () => {
-    const [row] = fc.sample(gcCandidateRow, 1);
+  it("are rejected if they contain too many rows", async () => {
+    const [row] = await fc.sample(gcCandidateRow, { numRuns: 1 });
     const many = Array.from({ length: MAX_GC_BATCH_ROWS + 1 }, () => row!);
     const body = encode(gcRequestCodec, { kind: "purge", rows: many });
     expect(decodeOrReject(() => decode(gcRequestCodec, body))).to.equal("rejected");

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { claim } from "../../../../../node/core/ring/claim.ts";
 import type { RingMember } from "../../../../../node/core/ring/ring.ts";
@@ -34,8 +34,8 @@ const replicaCounts = fc.integer({ min: 1, max: 7 });
 
 describe("claim", () => {
   describe("a new ring", () => {
-    it("balances loads to within one partition if there are no zones", () => {
-      fc.assert(
+    it("balances loads to within one partition if there are no zones", async () => {
+      await fc.assert(
         fc.property(
           partitionCounts,
           replicaCounts,
@@ -49,8 +49,8 @@ describe("claim", () => {
       );
     });
 
-    it("has N distinct owners in any N consecutive partitions, with wraparound, if ceil(Q/S) ≤ floor(Q/N)", () => {
-      fc.assert(
+    it("has N distinct owners in any N consecutive partitions, with wraparound, if ceil(Q/S) ≤ floor(Q/N)", async () => {
+      await fc.assert(
         fc.property(
           partitionCounts,
           replicaCounts,
@@ -65,8 +65,8 @@ describe("claim", () => {
       );
     });
 
-    it("has N distinct zones in any N consecutive partitions if there are more than N zones of equal size", () => {
-      fc.assert(
+    it("has N distinct zones in any N consecutive partitions if there are more than N zones of equal size", async () => {
+      await fc.assert(
         fc.property(
           replicaCounts,
           fc.integer({ min: 1, max: 9 }),
@@ -86,8 +86,8 @@ describe("claim", () => {
       );
     });
 
-    it("caps each zone at a share of 1/N regardless of its size, and balances loads within each zone", () => {
-      fc.assert(
+    it("caps each zone at a share of 1/N regardless of its size, and balances loads within each zone", async () => {
+      await fc.assert(
         fc.property(fc.array(fc.integer({ min: 1, max: 9 }), { minLength: 4, maxLength: 7 }), (sizes) => {
           const members = sizes
             .flatMap((size, zone) => Array.from({ length: size }, () => zone))
@@ -138,8 +138,8 @@ describe("claim", () => {
   describe("a changed ring", () => {
     const settings = { partitions: 256, replicas: 3 };
 
-    it("keeps its owners if the members are unchanged", () => {
-      fc.assert(
+    it("keeps its owners if the members are unchanged", async () => {
+      await fc.assert(
         fc.property(fc.integer({ min: 1, max: 40 }), fc.integer({ min: 0, max: 5 }), (count, zones) => {
           const members = makeMembers(count, zones);
           const before = ownersOf(members, settings);
@@ -159,8 +159,8 @@ describe("claim", () => {
       }
     });
 
-    it("moves a leaving member's partitions, and at most one more share to repair violations", () => {
-      fc.assert(
+    it("moves a leaving member's partitions, and at most one more share to repair violations", async () => {
+      await fc.assert(
         fc.property(fc.integer({ min: 2, max: 40 }), fc.nat(), (count, pick) => {
           const members = makeMembers(count);
           const before = ownersOf(members, settings);
@@ -176,12 +176,12 @@ describe("claim", () => {
       );
     });
 
-    it("keeps N consecutive owners distinct and loads balanced through any joins and leaves above 2N members", () => {
+    it("keeps N consecutive owners distinct and loads balanced through any joins and leaves above 2N members", async () => {
       const steps = fc.array(fc.oneof(fc.constant("join"), fc.nat({ max: 30 })), {
         minLength: 1,
         maxLength: 25,
       });
-      fc.assert(
+      await fc.assert(
         fc.property(fc.integer({ min: 1, max: 4 }), steps, (replicas, changes) => {
           const minMembers = 2 * replicas + 1;
           let members = makeMembers(minMembers + 2);
@@ -230,14 +230,14 @@ describe("claim", () => {
     });
   });
 
-  it("does not depend on the order of the members", () => {
+  it("does not depend on the order of the members", async () => {
     const scenario = fc.integer({ min: 1, max: 30 }).chain((count) =>
       fc.tuple(
         fc.integer({ min: 0, max: 4 }).map((zones) => makeMembers(count, zones)),
         fc.shuffledSubarray([...Array(count).keys()], { minLength: count }),
       ),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(scenario, ([members, order]) => {
         const shuffled = order.map((n) => members[n]!);
         const input = { partitions: 128, replicas: 3 };

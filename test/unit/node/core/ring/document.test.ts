@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import {
   createFirstRing,
@@ -50,8 +50,8 @@ describe("ring document", () => {
     expect(ringDigest(small, md5Digester)).to.equal("e7028b329535a6456971684949824524");
   });
 
-  it("round-trips through its encoding", () => {
-    fc.assert(
+  it("round-trips through its encoding", async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 40 }), fc.integer({ min: 0, max: 4 }), (count, zones) => {
         const ring = makeRing({ members: makeMembers(count, zones), partitions: 64 });
         expect(parseRing(encodeRing(ring))).to.deep.equal(ring);

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { computeRoutes, preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import type { Ring, RingMember } from "../../../../../node/core/ring/ring.ts";
 import { scaled } from "../../../../support/property-defaults.ts";
@@ -40,8 +40,8 @@ const rings = fc
   );
 
 describe("preferenceLists", () => {
-  it("matches a clockwise walk for any owners, including repeated owners and members that own nothing", () => {
-    fc.assert(
+  it("matches a clockwise walk for any owners, including repeated owners and members that own nothing", async () => {
+    await fc.assert(
       fc.property(rings, (ring) => {
         const lists = preferenceLists(ring);
         const expected = lists.map((_, partition) => ({ partition, ...listByWalking(ring, partition) }));
@@ -107,8 +107,8 @@ describe("preferenceLists", () => {
 });
 
 describe("partition routes", () => {
-  it("are the preference lists if no change is in progress", () => {
-    fc.assert(
+  it("are the preference lists if no change is in progress", async () => {
+    await fc.assert(
       fc.property(changeScenarios, ({ ring }) => {
         preferenceLists(ring).forEach((list, partition) =>
           expect(computeRoutes(ring)[partition]).to.deep.equal({
@@ -122,8 +122,8 @@ describe("partition routes", () => {
     );
   });
 
-  it("send reads to the previous owners until the cutover and to the next owners afterward, and writes to both", () => {
-    fc.assert(
+  it("send reads to the previous owners until the cutover and to the next owners afterward, and writes to both", async () => {
+    await fc.assert(
       fc.property(changeScenarios, ({ ring, request }) => {
         const before = preferenceLists(ring);
         const after = preferenceLists(ringAfter(ring, mustPlan(ring, request)));

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { checkRing, parseRing, encodeRing, RingInvalid } from "../../../../../node/core/ring/document.ts";
 import { preferenceLists } from "../../../../../node/core/ring/preference-list.ts";
 import {
@@ -35,8 +35,8 @@ describe("a ring during a change", () => {
     );
   });
 
-  it("round-trips through its encoding", () => {
-    fc.assert(
+  it("round-trips through its encoding", async () => {
+    await fc.assert(
       fc.property(changeScenarios, ({ ring, request }) => {
         for (const epoch of Object.values(applyChange(ring, request)))
           expect(parseRing(encodeRing(epoch))).to.deep.equal(epoch);
@@ -45,8 +45,8 @@ describe("a ring during a change", () => {
     );
   });
 
-  it('provides the owners of the original ring as "before", and those of the resulting ring as "after"', () => {
-    fc.assert(
+  it('provides the owners of the original ring as "before", and those of the resulting ring as "after"', async () => {
+    await fc.assert(
       fc.property(changeScenarios, ({ ring, request }) => {
         const stable = ringAfter(ring, mustPlan(ring, request));
         const { transfer, cutover, ended, canceled } = applyChange(ring, request);

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { allocate, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
 import type { Priority } from "../../../../../node/core/ports/transport.ts";
@@ -174,14 +174,14 @@ function drainToLog(queue: FrameQueue): string[] {
 const LIMIT = 1_000_000;
 
 describe("frame reader", () => {
-  it("decodes the same messages however the stream is split into chunks", () => {
+  it("decodes the same messages however the stream is split into chunks", async () => {
     const priority = fc.constantFrom<Priority>("control", "foreground", "bulk");
     const size = fc.oneof(
       fc.integer({ min: 1, max: 40 }),
       fc.integer({ min: 65_530, max: 65_545 }),
       fc.constant(200_000),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(priority, size), { maxLength: 8 }),
         fc.array(fc.integer({ min: 1, max: 70_000 }), { minLength: 1, maxLength: 20 }),
@@ -304,8 +304,8 @@ function streamOf(messages: readonly (readonly [Priority, Uint8Array])[]): Uint8
 }
 
 describe("FrameFifo", () => {
-  it("behaves like an array with push and shift, at any length", () => {
-    fc.assert(
+  it("behaves like an array with push and shift, at any length", async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer({ min: -3_000, max: 3_000 }), { maxLength: 20 }), (steps) => {
         const fifo = new FrameFifo<number>();
         const model: number[] = [];

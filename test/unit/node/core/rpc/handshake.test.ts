@@ -1,6 +1,6 @@
 import { createHmac } from "node:crypto";
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { parseNodeId } from "../../../../../node/core/node-id.ts";
 import { decodeHello, encodeHello, type Hello } from "../../../../../node/core/rpc/handshake.ts";
@@ -39,9 +39,9 @@ describe("hello", () => {
     }
   });
 
-  it("decodes or throws MalformedBytes for any bytes from an unauthenticated peer", () => {
+  it("decodes or throws MalformedBytes for any bytes from an unauthenticated peer", async () => {
     const valid = encodeHello(HELLO);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.tuple(fc.nat(valid.length - 1), fc.nat(255)), { maxLength: 6 }), (changes) => {
         const bytes = valid.slice();
         for (const [at, byte] of changes) bytes[at] = byte;

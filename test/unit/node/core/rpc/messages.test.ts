@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { readError } from "../../../../../node/core/ports/replica-store.ts";
@@ -43,8 +43,8 @@ describe("peer requests", () => {
     expect([1.9, -5, 60_000].map(roundTrip)).to.deep.equal([1, 0, 60_000]);
   });
 
-  it("decode or throw MalformedBytes for any bytes", () => {
-    fc.assert(
+  it("decode or throw MalformedBytes for any bytes", async () => {
+    await fc.assert(
       fc.property(
         fc.constantFrom(...Object.values(ENDPOINTS)),
         fc.uint8Array({ maxLength: 60 }),

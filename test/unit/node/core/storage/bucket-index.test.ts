@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { md5Digester as hash } from "../../../../../node/adapters/runtime.ts";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
 import { encodeUtf8, toLatin1 } from "../../../../../node/core/codec/bytes.ts";
@@ -90,7 +90,7 @@ function list(
 const positionsOf = (rows: readonly StoredRow[]) => rows.map(({ position }) => toLatin1(position)).sort();
 
 describe("the bucket index", () => {
-  it("finds the rows of a bucket and a prefix after any changes, and reads no others", () => {
+  it("finds the rows of a bucket and a prefix after any changes, and reads no others", async () => {
     const buckets = ["a", "ab", "b".repeat(255)];
     const name = fc.record({
       bucket: fc.constantFrom(...buckets),
@@ -104,7 +104,7 @@ describe("the bucket index", () => {
       maxLength: 150,
       size: "max",
     });
-    fc.assert(
+    await fc.assert(
       fc.property(steps, fc.boolean(), fc.boolean(), (changes, isRebuilt, endsEmpty) => {
         const data = new MemoryDatabase();
         const stored = new Map<string, (typeof changes)[0][0]>();

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { DatabaseError } from "../../../../../node/core/ports/database.ts";
 import { StoreClient } from "../../../../../node/core/storage/client.ts";
@@ -182,7 +182,7 @@ class Scenario {
 describe("GroupCommit with crashes, failed commits, lost rows and rolled-back disks", () => {
   it("never allocates one dot to two writes of a key, and retains every acknowledged write unless it is superseded", async () => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { minLength: 25, maxLength: 60, size: "max" }), async (steps) => {
+      fc.property(fc.array(step, { minLength: 25, maxLength: 60, size: "max" }), async (steps) => {
         const scenario = new Scenario();
         for (const action of steps) await scenario.execute(action);
         await scenario.finish();

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { GcCandidateRow } from "../../../../../node/core/version/gc.ts";
 import { type ActorId, emptyVectorClock, withDot } from "../../../../../node/core/version/vector-clock.ts";
 

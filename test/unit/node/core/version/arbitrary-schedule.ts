@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Step } from "./schedule.ts";
 
 /** fast-check schedules use few replicas and clients, so that their operations often conflict. */

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteWriter, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { NO_EXPIRY } from "../../../../../node/core/version/lifetime.ts";
@@ -95,8 +95,8 @@ describe("golden records", () => {
 });
 
 describe("record codec", () => {
-  it("round-trips every reachable record", () => {
-    fc.assert(
+  it("round-trips every reachable record", async () => {
+    await fc.assert(
       fc.property(schedulesWithRetries, (steps) => {
         const schedule = new Schedule({ replicas: REPLICAS, clients: CLIENTS, rules: productionRules }).run(
           steps,
@@ -108,7 +108,7 @@ describe("record codec", () => {
     );
   });
 
-  it("round-trips any value, content type, request hash and timestamp", () => {
+  it("round-trips any value, content type, request hash and timestamp", async () => {
     const text = anyText(20);
     const name = fc.uint8Array({ maxLength: 10 });
     const timeMs = fc.maxSafeNat();
@@ -127,7 +127,7 @@ describe("record codec", () => {
       requestHash: fc.stringMatching(/^([0-9a-f]{16})?$/),
       lifetime: fc.oneof(fc.constant(NO_EXPIRY), expiring),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(sibling, name, name, (fields, bucket, key) => {
         const record = singleSibling({ ...base, ...fields }, { bucket, key });
         expect(decodeRecord(encodeRecord(record))).to.deep.equal(record);
@@ -135,9 +135,9 @@ describe("record codec", () => {
     );
   });
 
-  it("throws only MalformedBytes for arbitrary bytes after a valid header", () => {
+  it("throws only MalformedBytes for arbitrary bytes after a valid header", async () => {
     const start = encodeRecord(emptyRecord(names)).subarray(0, 5);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (rest) => {
         expectCanonicalOrRejected(new Uint8Array([...start, ...rest]));
       }),

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import { chooseDirection } from "../../../../../node/core/repair/anti-entropy/diff.ts";
 import { decodeVersions } from "../../../../../node/core/repair/anti-entropy/server.ts";
@@ -42,8 +42,8 @@ describe("the field `consensus` of a record", () => {
     .option(fc.tuple(fc.nat(2), fc.boolean(), fc.constantFrom(2_000, 3_000, Infinity)))
     .map((args): KeyRecord => (args === null ? deleted : { ...deleted, consensus: field(...args) }));
 
-  it("merges in any order, and survives its encoding and a put", () => {
-    fc.assert(
+  it("merges in any order, and survives its encoding and a put", async () => {
+    await fc.assert(
       fc.property(records, records, records, (a, b, c) => {
         const merged = decodeRecord(encodeRecord(merge(merge(a, b), c)));
         expect(write(merged, false).consensus).to.deep.equal(merge(c, merge(b, a)).consensus);
@@ -51,8 +51,8 @@ describe("the field `consensus` of a record", () => {
     );
   });
 
-  it("is sent by anti-entropy to each side that lacks something of it", () => {
-    fc.assert(
+  it("is sent by anti-entropy to each side that lacks something of it", async () => {
+    await fc.assert(
       fc.property(records, records, (a, b) => {
         const [ours, theirs, merged] = [a, b, merge(a, b)].map((each) => encodeRecord(each).join());
         const [pull, push] = [ours !== merged, theirs !== merged];

@@ -1,6 +1,6 @@
 import { createHash, createHmac } from "node:crypto";
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteWriter } from "../../../../../node/core/codec/bytes.ts";
 import { isError } from "../../../../../node/core/errors.ts";
 import type { Hash } from "../../../../../node/core/ports/runtime.ts";
@@ -128,11 +128,11 @@ describe("golden contexts", () => {
 });
 
 describe("a context", () => {
-  it("round-trips its vector clock", () => {
+  it("round-trips its vector clock", async () => {
     const dots: fc.Arbitrary<Dot[]> = fc.array(
       fc.record({ actor: fc.constant(actor), n: fc.integer({ min: 1, max: 9 }) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(dots, (dotList) => {
         const vectorClock = dotList.reduce(withDot, emptyVectorClock);
         expect(verify(signContext(withoutExpiry(vectorClock), scope, hash), scope, hash)).to.deep.equal(

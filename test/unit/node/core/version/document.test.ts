@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { isError } from "../../../../../node/core/errors.ts";
 import { defaultSettings } from "../../../../../node/core/settings.ts";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
@@ -277,7 +277,7 @@ describe("documents", () => {
   });
 
   describe("JSON", () => {
-    it("returns any JSON as it was set, also after it is put back", () => {
+    it("returns any JSON as it was set, also after it is put back", async () => {
       const names = fc.oneof(
         fc.string({ unit: "binary", maxLength: 2 }),
         fc.constantFrom("\0", "\x01", "__proto__", "\ud800"),
@@ -286,7 +286,7 @@ describe("documents", () => {
         fc.jsonValue({ maxDepth: 10 }),
         fc.dictionary(names, fc.oneof(fc.integer(), fc.uniqueArray(names))),
       );
-      fc.assert(
+      await fc.assert(
         fc.property(json, (value) => {
           const first = shown(update(EMPTY, [set(["x"], value), set(["y"], 1)]));
           expect(JSON.parse(first)).to.deep.equal(JSON.parse(JSON.stringify({ x: value, y: 1 })));
@@ -305,7 +305,7 @@ describe("documents", () => {
       expect(shown(update(put(EMPTY, `{${numbers}}`), [set(["c"], 1)]))).to.equal(`{${numbers},"c":1}`);
     });
 
-    it("keeps the text of every number, by which other languages tell a float from an integer", () => {
+    it("keeps the text of every number, by which other languages tell a float from an integer", async () => {
       const number = fc.stringMatching(/^-?(0|[1-9]\d{0,20})(\.0{0,8}\d{1,9})?([eE][+-]?\d{1,3})?$/);
       const examples = ["1.0", "-0", "2.50", "1e+16", "0.0000001", "9007199254740993"].map(
         (each): [string] => [each],
@@ -315,7 +315,7 @@ describe("documents", () => {
           expect(shown(update(EMPTY, [{ op: "set", path: [], value }]))).to.equal(value);
         }
       };
-      fc.assert(fc.property(number, readsBack), { examples });
+      await fc.assert(fc.property(number, readsBack), { examples });
     });
 
     it("increments an integer that is written like a float", () => {
@@ -465,7 +465,7 @@ describe("documents", () => {
     });
   });
 
-  it("merges commutatively, associatively and idempotently, to equal bytes", () => {
+  it("merges commutatively, associatively and idempotently, to equal bytes", async () => {
     const path = fc.array(fc.constantFrom("a", "b"), { maxLength: 2 });
     const member = fc.constantFrom("x", "y");
     const operation = fc.oneof(
@@ -485,7 +485,7 @@ describe("documents", () => {
     );
     const history = fc.array(fc.tuple(node, action), { minLength: 5, maxLength: 25 });
     const picks = fc.tuple(fc.nat(), fc.nat(), fc.nat());
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(operation, { minLength: 20, maxLength: 20 }),
         history,

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type BucketKind, bucketKind } from "../../../../../common/api/http.ts";
 import { KeyedHash } from "../../../../../node/adapters/runtime.ts";
 import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
@@ -43,7 +43,7 @@ describe("the kind of a bucket", () => {
       for (const name of names) expect(kindsOf(name), name).to.deep.equal([kind, kind, kind]);
     });
 
-  it("is the same on nodes and in clients for any name", () => {
+  it("is the same on nodes and in clients for any name", async () => {
     const part = fc.constantFrom(
       "redis",
       ".",
@@ -58,7 +58,7 @@ describe("the kind of a bucket", () => {
       "é",
       "\n",
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(part, { minLength: 1, maxLength: 4 }), (parts) => {
         expect(new Set(kindsOf(parts.join(""))).size).to.equal(1);
       }),

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { isRemovedByExpiry } from "../../../../../node/core/version/kind.ts";
 import { NO_EXPIRY, mergeLifetimes } from "../../../../../node/core/version/lifetime.ts";
@@ -47,8 +47,8 @@ const reachableTriples = fc
   });
 
 describe("merge of reachable records, including after faults and retries", () => {
-  it("is commutative", () => {
-    fc.assert(
+  it("is commutative", async () => {
+    await fc.assert(
       fc.property(reachableTriples, ({ a, b }) => {
         expect(bytesOf(merge(a, b))).to.equal(bytesOf(merge(b, a)));
       }),
@@ -56,8 +56,8 @@ describe("merge of reachable records, including after faults and retries", () =>
     );
   });
 
-  it("is associative", () => {
-    fc.assert(
+  it("is associative", async () => {
+    await fc.assert(
       fc.property(reachableTriples, ({ a, b, c }) => {
         expect(bytesOf(merge(merge(a, b), c))).to.equal(bytesOf(merge(a, merge(b, c))));
       }),
@@ -65,8 +65,8 @@ describe("merge of reachable records, including after faults and retries", () =>
     );
   });
 
-  it("is idempotent, and absorbs a record that it has already merged", () => {
-    fc.assert(
+  it("is idempotent, and absorbs a record that it has already merged", async () => {
+    await fc.assert(
       fc.property(reachableTriples, ({ a, b }) => {
         expect(bytesOf(merge(a, a))).to.equal(bytesOf(a));
         expect(bytesOf(merge(merge(a, b), b))).to.equal(bytesOf(merge(a, b)));
@@ -75,8 +75,8 @@ describe("merge of reachable records, including after faults and retries", () =>
     );
   });
 
-  it("keeps siblings sorted, with unique dots that the vector clock covers", () => {
-    fc.assert(
+  it("keeps siblings sorted, with unique dots that the vector clock covers", async () => {
+    await fc.assert(
       fc.property(reachableTriples, ({ a, b }) => {
         const merged = merge(a, b);
         expect(bytesOf(decodeRecord(encodeRecord(merged)))).to.equal(bytesOf(merged));
@@ -87,8 +87,8 @@ describe("merge of reachable records, including after faults and retries", () =>
 });
 
 describe("a key under random schedules with lost rows, rolled-back disks and failed commits", () => {
-  it("drops a write only for one that has seen it, and never returns false siblings", () => {
-    fc.assert(
+  it("drops a write only for one that has seen it, and never returns false siblings", async () => {
+    await fc.assert(
       fc.property(faultySchedules, (steps) => {
         const { lost, falseSiblings } = runSchedule(steps);
         expect({ lost, falseSiblings }).to.deep.equal({ lost: 0, falseSiblings: 0 });
@@ -97,8 +97,8 @@ describe("a key under random schedules with lost rows, rolled-back disks and fai
     );
   });
 
-  it("loses no write if clients retry on other coordinators", () => {
-    fc.assert(
+  it("loses no write if clients retry on other coordinators", async () => {
+    await fc.assert(
       fc.property(schedulesWithRetries, (steps) => {
         expect(runSchedule(steps).lost).to.equal(0);
       }),
@@ -106,8 +106,8 @@ describe("a key under random schedules with lost rows, rolled-back disks and fai
     );
   });
 
-  it("never allocates a dot twice", () => {
-    fc.assert(
+  it("never allocates a dot twice", async () => {
+    await fc.assert(
       fc.property(schedulesWithRetries, (steps) => {
         expect(runSchedule(steps).repeatedDots).to.equal(0);
       }),
@@ -115,8 +115,8 @@ describe("a key under random schedules with lost rows, rolled-back disks and fai
     );
   });
 
-  it("returns a put's context as the client's context plus exactly the new dot", () => {
-    fc.assert(
+  it("returns a put's context as the client's context plus exactly the new dot", async () => {
+    await fc.assert(
       fc.property(schedulesWithRetries, (steps) => {
         const { putContexts, writes } = runSchedule(steps);
         for (const { seen, dot, context } of putContexts) {
@@ -130,8 +130,8 @@ describe("a key under random schedules with lost rows, rolled-back disks and fai
     );
   });
 
-  it("never lets a record or a get's context cover a write that none of its values' writers had seen", () => {
-    fc.assert(
+  it("never lets a record or a get's context cover a write that none of its values' writers had seen", async () => {
+    await fc.assert(
       fc.property(faultySchedules, (steps) => {
         const schedule = runSchedule(steps);
         for (const record of schedule.records) expect(schedule.findOverclaimedDots(record)).to.deep.equal([]);
@@ -140,8 +140,8 @@ describe("a key under random schedules with lost rows, rolled-back disks and fai
     );
   });
 
-  it("converges once every replica has merged every other", () => {
-    fc.assert(
+  it("converges once every replica has merged every other", async () => {
+    await fc.assert(
       fc.property(
         schedulesWithRetries,
         fc.shuffledSubarray([0, 1, 2, 3], { minLength: REPLICAS }),
@@ -156,8 +156,8 @@ describe("a key under random schedules with lost rows, rolled-back disks and fai
     );
   });
 
-  it("returns each request once", () => {
-    fc.assert(
+  it("returns each request once", async () => {
+    await fc.assert(
       fc.property(schedulesWithRetries, (steps) => {
         for (const record of runSchedule(steps).records) {
           const ids = visibleIds(record);
@@ -168,8 +168,8 @@ describe("a key under random schedules with lost rows, rolled-back disks and fai
     );
   });
 
-  it("joins the vector clocks on merge, so that the context of a merged read covers every dot of its inputs", () => {
-    fc.assert(
+  it("joins the vector clocks on merge, so that the context of a merged read covers every dot of its inputs", async () => {
+    await fc.assert(
       fc.property(reachableTriples, ({ a, b }) => {
         const merged = merge(a, b);
         for (const { dot } of [...a.siblings, ...b.siblings])

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
@@ -96,7 +96,7 @@ describe("the log of attempts", () => {
     expect(decodeRecord(encodeRecord({ ...stored, attempts })).attempts).to.deep.equal(attempts);
   });
 
-  it("merges as a join, also beyond its limit and if one attempt has two times", () => {
+  it("merges as a join, also beyond its limit and if one attempt has two times", async () => {
     const log = fc
       .array(fc.tuple(fc.nat(2 * recordLimits.attempts), fc.nat(20)), {
         maxLength: 2 * recordLimits.attempts,
@@ -108,7 +108,7 @@ describe("the log of attempts", () => {
           entries.map(([n, timeMs]) => attemptAt(n, timeMs)),
         ),
       );
-    fc.assert(
+    await fc.assert(
       fc.property(log, log, log, (x, y, z) => {
         const left = joinAttempts(joinAttempts(x, y), z);
         expect(left).to.deep.equal(joinAttempts(joinAttempts(z, y), x));

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteReader, ByteWriter, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { readDot, writeDot } from "../../../../../node/core/version/codec.ts";
 import {
@@ -24,8 +24,8 @@ function encoded(dot: Dot): Uint8Array {
 }
 
 describe("dot", () => {
-  it("round-trips, regardless of which dots were decoded before", () => {
-    fc.assert(
+  it("round-trips, regardless of which dots were decoded before", async () => {
+    await fc.assert(
       fc.property(fc.array(dots, { minLength: 1 }), (several) => {
         for (const dot of [...several, ...several])
           expect(readDot(new ByteReader(encoded(dot)))).to.deep.equal(dot);
@@ -50,11 +50,11 @@ describe("dot", () => {
     }
   });
 
-  it("is totally ordered by actor (lexicographically, so #10 precedes #9), then numerically by counter", () => {
+  it("is totally ordered by actor (lexicographically, so #10 precedes #9), then numerically by counter", async () => {
     const at = (epoch: number, n: number): Dot => ({ actor: parseActorId(`00000000000000aa#${epoch}`), n });
     const ordered = [at(10, 2), at(10, 10), at(9, 1)];
     expect(ordered.toReversed().sort(compareDots)).to.deep.equal(ordered);
-    fc.assert(
+    await fc.assert(
       fc.property(dots, dots, (left, right) => {
         expect(Math.sign(compareDots(left, right))).to.equal(-Math.sign(compareDots(right, left)) + 0);
         expect(compareDots(left, right) === 0).to.equal(sameDot(left, right));

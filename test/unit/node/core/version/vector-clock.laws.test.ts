@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ByteReader, ByteWriter, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
 import { encodeVectorClock, readVectorClock, writeDot } from "../../../../../node/core/version/codec.ts";
 import {
@@ -49,8 +49,8 @@ function expectCanonical(vectorClock: VectorClock): void {
 }
 
 describe("VectorClock", () => {
-  it("covers exactly the dots that were added, in any order", () => {
-    fc.assert(
+  it("covers exactly the dots that were added, in any order", async () => {
+    await fc.assert(
       fc.property(shuffledDots, (dots) => {
         const vectorClock = clockOf(dots);
         expect(coveredDots(vectorClock)).to.deep.equal(everyDot.filter((dot) => dots.includes(dot)));
@@ -59,8 +59,8 @@ describe("VectorClock", () => {
     );
   });
 
-  it("has one canonical form for each set of dots", () => {
-    fc.assert(
+  it("has one canonical form for each set of dots", async () => {
+    await fc.assert(
       fc.property(shuffledDots, someDots, (dots, first) => {
         const reordered = [...dots].sort((a, b) => Number(first.includes(b)) - Number(first.includes(a)));
         expect(bytesOf(clockOf(reordered))).to.equal(bytesOf(clockOf(dots)));
@@ -68,8 +68,8 @@ describe("VectorClock", () => {
     );
   });
 
-  it("joins to the union", () => {
-    fc.assert(
+  it("joins to the union", async () => {
+    await fc.assert(
       fc.property(vectorClocks, vectorClocks, (left, right) => {
         const joined = join(left, right);
         const union = everyDot.filter((dot) => covers(left, dot) || covers(right, dot));
@@ -79,8 +79,8 @@ describe("VectorClock", () => {
     );
   });
 
-  it("joins commutatively, associatively and idempotently, with the empty clock as the identity", () => {
-    fc.assert(
+  it("joins commutatively, associatively and idempotently, with the empty clock as the identity", async () => {
+    await fc.assert(
       fc.property(vectorClocks, vectorClocks, vectorClocks, (a, b, c) => {
         expect(bytesOf(join(a, b))).to.equal(bytesOf(join(b, a)));
         expect(bytesOf(join(join(a, b), c))).to.equal(bytesOf(join(a, join(b, c))));
@@ -90,8 +90,8 @@ describe("VectorClock", () => {
     );
   });
 
-  it("does not mutate the clocks that it joins", () => {
-    fc.assert(
+  it("does not mutate the clocks that it joins", async () => {
+    await fc.assert(
       fc.property(vectorClocks, vectorClocks, fc.constantFrom(...everyDot), (a, b, dot) => {
         const before = [bytesOf(a), bytesOf(b)];
         withDot(join(a, b), dot);
@@ -100,8 +100,8 @@ describe("VectorClock", () => {
     );
   });
 
-  it("includes another clock if and only if it covers each of its dots", () => {
-    fc.assert(
+  it("includes another clock if and only if it covers each of its dots", async () => {
+    await fc.assert(
       fc.property(vectorClocks, vectorClocks, (outer, inner) => {
         const subset = coveredDots(inner).every((dot) => covers(outer, dot));
         expect(includes(outer, inner)).to.equal(subset);
@@ -111,8 +111,8 @@ describe("VectorClock", () => {
     );
   });
 
-  it("returns an actor's highest counter, whether it is in the vector or the dot cloud", () => {
-    fc.assert(
+  it("returns an actor's highest counter, whether it is in the vector or the dot cloud", async () => {
+    await fc.assert(
       fc.property(shuffledDots, fc.constantFrom(...ACTORS), (dots, actor) => {
         const highest = Math.max(0, ...dots.filter((dot) => dot.actor === actor).map(({ n }) => n));
         expect(maxCounter(clockOf(dots), actor)).to.equal(highest);
@@ -120,16 +120,16 @@ describe("VectorClock", () => {
     );
   });
 
-  it("is empty only without dots", () => {
-    fc.assert(
+  it("is empty only without dots", async () => {
+    await fc.assert(
       fc.property(shuffledDots, (dots) => {
         expect(isEmptyVectorClock(clockOf(dots))).to.equal(dots.length === 0);
       }),
     );
   });
 
-  it("round-trips, with its actors in lexicographic order", () => {
-    fc.assert(
+  it("round-trips, with its actors in lexicographic order", async () => {
+    await fc.assert(
       fc.property(vectorClocks, (vectorClock) => {
         const reader = new ByteReader(encodeVectorClock(vectorClock));
         const decoded = readVectorClock(reader);

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { filterByPattern, toMatcher } from "../../../../../node/redis/commands/scan.ts";
 import { FakeClock } from "../../../fake-clock.ts";
 
@@ -35,10 +35,10 @@ describe("glob patterns", () => {
       if (nonMatching !== undefined) expect(isMatch(pattern, nonMatching)).to.equal(false);
     });
 
-  it("match the same names as the equivalent regular expression", () => {
+  it("match the same names as the equivalent regular expression", async () => {
     const patterns = fc.string({ unit: fc.constantFrom("a", "b", "*", "?"), maxLength: 8 });
     const name = fc.string({ unit: fc.constantFrom("a", "b"), maxLength: 8 });
-    fc.assert(
+    await fc.assert(
       fc.property(patterns, name, (pattern, text) => {
         const regex = new RegExp(`^${pattern.replaceAll("*", ".*").replaceAll("?", ".")}$`);
         expect(isMatch(pattern, text)).to.equal(regex.test(text));

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { encodeReply, RedisError, type Reply } from "../../../../../node/redis/resp.ts";
 import { LuaSandbox } from "../../../../../node/redis/scripts/sandbox.ts";
 
@@ -69,7 +69,7 @@ const DECLARATIONS = `local a, b, again
  * Calls every function that a script can reach with hostile arguments, in loops and recursively, and also damages the
  * source. No script may throw anything but a RedisError, or change what `PROBE` reports.
  */
-export function fuzzSandbox(numRuns: number): void {
+export async function fuzzSandbox(numRuns: number): Promise<void> {
   const sandbox = new LuaSandbox(100);
   const expected = run(sandbox, PROBE);
   const functions = run(
@@ -102,7 +102,7 @@ export function fuzzSandbox(numRuns: number): void {
   const damaged = fc
     .tuple(script, fc.nat(), fc.nat(255))
     .map(([source, at, byte]) => Uint8Array.from(source).with(at % source.length, byte));
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof({ arbitrary: script, weight: 9 }, { arbitrary: damaged, weight: 1 }), (source) => {
       run(sandbox, source);
       expect(run(sandbox, PROBE), Buffer.from(source).toString()).to.equal(expected);

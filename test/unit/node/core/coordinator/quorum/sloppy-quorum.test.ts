@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   predictWrites,
   selectSloppyQuorum,
@@ -56,13 +56,13 @@ describe("selectSloppyQuorum", () => {
     expect(unused).to.deep.equal({ node: nodeId(5), fallbackFor: nodeId(1) });
   });
 
-  it("returns the first N healthy nodes of the preference list without zones, for any failures and any ring", () => {
+  it("returns the first N healthy nodes of the preference list without zones, for any failures and any ring", async () => {
     const scenario = fc
       .integer({ min: 1, max: 10 })
       .chain((count) =>
         fc.tuple(fc.constant(count), fc.subarray([...Array(count).keys()]), fc.nat({ max: 255 })),
       );
-    fc.assert(
+    await fc.assert(
       fc.property(scenario, ([count, down, partition]) => {
         const preferenceList = preferenceLists(makeRing({ members: makeMembers(count) }))[partition]!;
         const isHealthy = allBut(...down);
@@ -80,8 +80,8 @@ describe("selectSloppyQuorum", () => {
     );
   });
 
-  it("spans as many zones as possible when one owner is down", () => {
-    fc.assert(
+  it("spans as many zones as possible when one owner is down", async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 4, max: 12 }),
         fc.nat({ max: 2 }),

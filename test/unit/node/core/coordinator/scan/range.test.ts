@@ -3,7 +3,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { SqliteDatabase } from "../../../../../../node/adapters/sqlite/database.ts";
 import type { RangeRequest } from "../../../../../../node/core/coordinator/types.ts";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
@@ -144,8 +144,8 @@ class RangeHarness extends CoordinatorHarness {
 describe("the name of an item", () => {
   const part = fc.uint8Array({ minLength: 1, maxLength: 255, size: "max" });
 
-  it("survives storage, and puts the item in the partition of its key", () => {
-    fc.assert(
+  it("survives storage, and puts the item in the partition of its key", async () => {
+    await fc.assert(
       fc.property(part, part, part, (bucket, key, sort) => {
         const stored = toStoredName({ bucket, key, sort });
         expect(toClientName(stored)).to.deep.equal({ bucket, key, sort });
@@ -179,7 +179,7 @@ describe("a range read", () => {
     const bounds = { from: bound, to: bound, prefix: bound, after: bound };
     const query = fc.record({ ...bounds, isReverse: fc.boolean(), limit: fc.integer({ min: 1, max: 13 }) });
     await fc.assert(
-      fc.asyncProperty(query, async ({ isReverse, limit, ...texts }) => {
+      fc.property(query, async ({ isReverse, limit, ...texts }) => {
         const { from = "", to = "\u0100", prefix = "", after } = texts;
         const expected = sorts
           .filter((sort) => sort >= from && sort < to && sort.startsWith(prefix))

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { type KeyRecord, merge } from "../../../../../../node/core/version/record.ts";
 import { scaled } from "../../../../../support/property-defaults.ts";
@@ -83,7 +83,7 @@ describe("anti-entropy convergence", function () {
 
   it("brings all replicas to their merged state, transferring at most two records per differing row", async () => {
     await fc.assert(
-      fc.asyncProperty(steps, async (history) => {
+      fc.property(steps, async (history) => {
         const { cluster } = await startReplicas(NODES);
         for (const [i, step] of history.entries()) await apply(step, `value ${i}`, cluster);
         const merged = mergeReplicas(cluster);
@@ -108,7 +108,7 @@ describe("anti-entropy convergence", function () {
 
   it("converges through scheduled exchanges, whichever node initiates them", async () => {
     await fc.assert(
-      fc.asyncProperty(steps, async (history) => {
+      fc.property(steps, async (history) => {
         const { cluster } = await startReplicas(NODES);
         for (const [i, step] of history.entries()) await apply(step, `value ${i}`, cluster);
         const merged = mergeReplicas(cluster);

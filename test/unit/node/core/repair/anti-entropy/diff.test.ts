@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { LEAF_COUNT, MAX_LEAVES_PER_READ } from "../../../../../../node/core/ports/replica-store.ts";
 import {
@@ -68,8 +68,8 @@ describe("replica diff", () => {
     expect(chooseDirection(makeVersions(1, 10), makeVersions(2, 10))).to.equal("pull");
   });
 
-  it("sends a record to each side whose version differs from the merge", () => {
-    fc.assert(
+  it("sends a record to each side whose version differs from the merge", async () => {
+    await fc.assert(
       fc.property(faultySchedules, (schedule) => {
         const run = new Schedule({ replicas: REPLICAS, clients: CLIENTS, rules: productionRules }).run(
           schedule,
@@ -117,9 +117,9 @@ describe("shared partitions", () => {
     expect(peerReplicas(makeRingView(3, 3), nodeId(7))).to.deep.equal([]);
   });
 
-  it("are split into bounded groups that contain each of their leaves once", () => {
+  it("are split into bounded groups that contain each of their leaves once", async () => {
     const partitionCounts = fc.constantFrom(8, 256, 1_024, 65_536);
-    fc.assert(
+    await fc.assert(
       fc.property(partitionCounts, fc.uniqueArray(fc.nat({ max: 7 }), { minLength: 1 }), (count, subset) => {
         const partitions = subset.sort((a, b) => a - b);
         const leaves: number[] = [];

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { MalformedBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { type Codec, decode, encode } from "../../../../../../node/core/codec/codec.ts";
 import { LEAF_COUNT, readError } from "../../../../../../node/core/ports/replica-store.ts";
@@ -83,8 +83,8 @@ describe("anti-entropy requests", () => {
     });
   }
 
-  it("decode or throw MalformedBytes for any bytes", () => {
-    fc.assert(
+  it("decode or throw MalformedBytes for any bytes", async () => {
+    await fc.assert(
       fc.property(fc.nat({ max: 5 }), fc.uint8Array({ maxLength: 80 }), (kind, bytes) => {
         for (const body of [bytes, Uint8Array.of(kind, 1, 0, ...bytes)]) {
           try {
@@ -154,8 +154,8 @@ describe("anti-entropy responses", () => {
       expect(decode(codec, encode(codec, response))).to.deep.equal(response);
     });
 
-    it(`decode or throw MalformedBytes for any bytes: ${kind}`, () => {
-      fc.assert(
+    it(`decode or throw MalformedBytes for any bytes: ${kind}`, async () => {
+      await fc.assert(
         fc.property(fc.uint8Array({ maxLength: 80 }), (tail) => {
           for (const body of [tail, Uint8Array.of(0, ...tail)]) {
             try {

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { NodeId } from "../../../../../../node/core/node-id.ts";
 import { ANTI_ENTROPY } from "../../../../../../node/core/repair/anti-entropy/messages.ts";
 import {
@@ -381,13 +381,13 @@ describe("the delay between exchanges", () => {
     expect([next(0), next(0.5), Math.round(next(0.999))]).to.deep.equal([54_000, 60_000, 65_988]);
   });
 
-  it("starts short after a repair or a failure, backs off, and never exceeds 1.5 intervals", () => {
+  it("starts short after a repair or a failure, backs off, and never exceeds 1.5 intervals", async () => {
     const delayAfter = (status: "repaired" | "failed", streak: number) =>
       nextExchangeDelayMs({ status, streak }, { intervalMs: 60_000, jitter: 0.5 });
     expect([1, 2, 3, 9].map((n) => delayAfter("failed", n))).to.deep.equal([1_000, 2_000, 4_000, 60_000]);
     expect([1, 2, 3, 9].map((n) => delayAfter("repaired", n))).to.deep.equal([2_000, 4_000, 8_000, 60_000]);
     const jitters = fc.double({ min: 0, max: 0.999, noNaN: true });
-    fc.assert(
+    await fc.assert(
       fc.property(
         statuses,
         fc.nat(),

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type ReadPage, RowComparison } from "../../../../../../node/core/repair/anti-entropy/sync.ts";
 
 /** Maps each row's position to its digest, both abbreviated to numbers. */
@@ -30,7 +30,7 @@ describe("row comparison", () => {
   it("finds each difference once and in ascending order, for any page sizes", async () => {
     const sizes = fc.integer({ min: 1, max: 9 });
     await fc.assert(
-      fc.asyncProperty(rowSets, rowSets, sizes, sizes, sizes, async (local, remote, a, b, limit) => {
+      fc.property(rowSets, rowSets, sizes, sizes, sizes, async (local, remote, a, b, limit) => {
         const comparison = new RowComparison(paginate(local, a), paginate(remote, b));
         const found: [number, string][] = [];
         while (!comparison.isDone) {

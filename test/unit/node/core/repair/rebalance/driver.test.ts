@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { computeMoves } from "../../../../../../node/core/reconfig/transitions.ts";
 import { buildReport, parseReport } from "../../../../../../node/core/repair/rebalance/driver.ts";
 import { member, nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
@@ -137,8 +137,8 @@ const reports = fc
   );
 
 describe("a gaining node's transfer report", () => {
-  it("round-trips the synced sources of each partition", () => {
-    fc.assert(
+  it("round-trips the synced sources of each partition", async () => {
+    await fc.assert(
       fc.property(reports, (list) => {
         const moves = list.map(({ move }) => move);
         const syncedWith = (partition: number) => new Set(list[partition]!.synced);

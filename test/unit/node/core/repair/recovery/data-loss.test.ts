@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { generateId } from "../../../../../../node/core/ports/runtime.ts";
 import { AckLog } from "../../../../../../node/core/repair/recovery/ack-log.ts";
 import {
@@ -254,8 +254,8 @@ const actions: Action[] = [
 ];
 
 describe("data loss", () => {
-  it("is detected whenever an acked commit is missing, and never after a mere crash", () => {
-    fc.assert(
+  it("is detected whenever an acked commit is missing, and never after a mere crash", async () => {
+    await fc.assert(
       fc.property(fc.array(fc.constantFrom(...actions), { maxLength: 60 }), (schedule) => {
         const node = new Schedule();
         for (const action of schedule) node.run(action);

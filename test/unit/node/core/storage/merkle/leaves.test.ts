@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { LEAF_COUNT } from "../../../../../../node/core/ports/replica-store.ts";
 import { partitionOf } from "../../../../../../node/core/ring/ring.ts";
 import {
@@ -15,8 +15,8 @@ const position = fc.uint8Array({ minLength: 16, maxLength: 16 });
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
 
 describe("leaf", () => {
-  it("is the top 18 bits of a position", () => {
-    fc.assert(
+  it("is the top 18 bits of a position", async () => {
+    await fc.assert(
       fc.property(position, (bytes) => {
         const top = BigInt(`0x${hex(bytes)}`) >> 110n;
         expect(leafOf(bytes)).to.equal(Number(top));
@@ -24,8 +24,8 @@ describe("leaf", () => {
     );
   });
 
-  it("is in the block that equals its partition in a ring of 256 partitions", () => {
-    fc.assert(
+  it("is in the block that equals its partition in a ring of 256 partitions", async () => {
+    await fc.assert(
       fc.property(position, (bytes) => {
         expect(blockOf(leafOf(bytes))).to.equal(partitionOf(bytes, BLOCK_COUNT));
       }),
@@ -33,13 +33,13 @@ describe("leaf", () => {
     expect(BLOCK_COUNT * LEAVES_PER_BLOCK).to.equal(LEAF_COUNT);
   });
 
-  it("has bounds that contain exactly its positions", () => {
+  it("has bounds that contain exactly its positions", async () => {
     const leafOrEdge = fc.oneof(
       fc.nat(LEAF_COUNT - 1),
       fc.constantFrom(0, 1, 3, 4, 1_023, 1_024, LEAF_COUNT - 1),
     );
     const filler = fc.oneof(position, fc.constantFrom(new Uint8Array(16), new Uint8Array(16).fill(0xff)));
-    fc.assert(
+    await fc.assert(
       fc.property(leafOrEdge, leafOrEdge, filler, (leaf, other, rest) => {
         const inside = rest.slice();
         inside[0] = leaf >> 10;
@@ -57,9 +57,9 @@ describe("leaf", () => {
 const hash = fc.uint8Array({ minLength: 16, maxLength: 16 });
 
 describe("LeafChanges", () => {
-  it("returns the added changes, also after they are serialized, copied or appended to", () => {
+  it("returns the added changes, also after they are serialized, copied or appended to", async () => {
     const change = fc.record({ leaf: fc.nat(LEAF_COUNT - 1), keys: fc.integer({ min: -9, max: 9 }), hash });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(change), fc.array(change), (first, second) => {
         const changes = new LeafChanges();
         for (const { leaf, keys, hash: xor } of first) changes.add(leaf, keys, xor);
@@ -87,8 +87,8 @@ describe("LeafChanges", () => {
     ]);
   });
 
-  it("decodes arbitrary bytes as changes to valid leaves", () => {
-    fc.assert(
+  it("decodes arbitrary bytes as changes to valid leaves", async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
         const changes = new LeafChanges(bytes);
         expect(changes.count).to.equal(Math.floor(bytes.length / 24));

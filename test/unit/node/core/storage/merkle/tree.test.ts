@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { StoredRow } from "../../../../../../node/core/ports/database.ts";
 import { leafOf } from "../../../../../../node/core/storage/merkle/leaves.ts";
 import { TreeWriter } from "../../../../../../node/core/storage/merkle/tree.ts";
@@ -117,8 +117,8 @@ function expectConsistent({ database }: Scenario, partitions = 256): void {
 }
 
 describe("TreeWriter", () => {
-  it("keeps every leaf and root consistent with the rows across commits, rollbacks and restarts", () => {
-    fc.assert(
+  it("keeps every leaf and root consistent with the rows across commits, rollbacks and restarts", async () => {
+    await fc.assert(
       fc.property(
         fc.array(transaction, { maxLength: 60 }),
         fc.constantFrom(1, 2, 3, 7, 128),
@@ -174,11 +174,11 @@ describe("TreeWriter", () => {
     expectConsistent(scenario);
   });
 
-  it("produces the same tree for the same rows, regardless of their history", () => {
+  it("produces the same tree for the same rows, regardless of their history", async () => {
     const row = fc.record({ n: fc.nat(31), digest: fc.nat(1_000) });
     const rows = fc.uniqueArray(row, { selector: ({ n }) => n, maxLength: 32 });
     const detour = fc.array(change, { maxLength: 30 });
-    fc.assert(
+    await fc.assert(
       fc.property(rows, detour, fc.nat(1_000), (targetRows, changes, shift) => {
         const [direct, indirect] = [new Scenario(3), new Scenario(128)];
         const rotated = [...targetRows.slice(shift % 7), ...targetRows.slice(0, shift % 7)];

@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { md5Digester } from "../../../../../../node/adapters/runtime.ts";
 import type { Database, StoredRow } from "../../../../../../node/core/ports/database.ts";
 import { LEAF_COUNT } from "../../../../../../node/core/ports/replica-store.ts";
@@ -67,10 +67,10 @@ describe("verifyRows", () => {
     }
   });
 
-  it("reports each corrupt record, lost row and unknown row once, for any step size", () => {
+  it("reports each corrupt record, lost row and unknown row once, for any step size", async () => {
     const fault = fc.constantFrom("none" as const, "record" as const, "digest" as const, "lost" as const);
     const faults = fc.array(fault, { minLength: rows.length, maxLength: rows.length });
-    fc.assert(
+    await fc.assert(
       fc.property(faults, fc.integer({ min: 1, max: 20 }), (list, maxRows) => {
         const database = databaseOf(rows);
         list.forEach((each, i) => injectFault(database, rows[i]!, each));

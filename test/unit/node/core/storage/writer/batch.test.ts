@@ -1,5 +1,5 @@
 import { expect } from "chai";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { md5Digester } from "../../../../../../node/adapters/runtime.ts";
 import { compareBytes } from "../../../../../../node/core/codec/bytes.ts";
 import { DatabaseError } from "../../../../../../node/core/ports/database.ts";
@@ -109,7 +109,7 @@ describe("BatchTable and the Merkle tree", () => {
   it("are consistent after any puts, replicated records, failures and crashes", async () => {
     const steps = fc.array(step, { minLength: 10, maxLength: 40, size: "max" });
     await fc.assert(
-      fc.asyncProperty(steps, fc.constantFrom(1, 3, 128), async (list, changesPerFold) => {
+      fc.property(steps, fc.constantFrom(1, 3, 128), async (list, changesPerFold) => {
         const scenario = new Scenario(changesPerFold);
         for (const each of list) {
           await scenario.execute(each);
@@ -124,7 +124,7 @@ describe("BatchTable and the Merkle tree", () => {
   it("are consistent again after corrupt rows are replaced, whether the record or the digest was corrupt", async () => {
     const steps = fc.array(fc.oneof(step, corrupt), { minLength: 10, maxLength: 40, size: "max" });
     await fc.assert(
-      fc.asyncProperty(steps, async (list) => {
+      fc.property(steps, async (list) => {
         const scenario = new Scenario(3);
         for (const each of list) await scenario.execute(each);
         await scenario.heal();
