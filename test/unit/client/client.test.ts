@@ -185,7 +185,7 @@ describe("DynamoClient", () => {
         ["set", ["sessions", "s1", "v"], "use put"],
         ["lock", ["locks", "job"], "use lease"],
         ["batch", [[], { ttlSeconds: 60 }], 'batch has no option "ttlSeconds"'],
-        ["scan", [{ prefix: "a" }], 'scan has no option "prefix"'],
+        ["scan", [{ key: "a" }], 'scan has no option "key"'],
         ["get", ["sessions"], "the key must be a string"],
         ["get", ["sessions", 7], "the key must be a string"],
       ] as const) {
