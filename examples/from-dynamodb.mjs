@@ -1,5 +1,5 @@
 // Converts a full export in the format "DynamoDB JSON" to lines for `dynamokv import` (docs/how-to/migrate.md).
-// Needs Node.js 22 or later.
+// Needs Node.js 26 or later.
 import { isUtf8 } from "node:buffer";
 import { pipeline } from "node:stream/promises";
 import { parseArgs } from "node:util";
@@ -9,7 +9,7 @@ const options = { key: attributeName, sort: attributeName, ttl: attributeName, h
 const names = parseArgs({ options }).values;
 if (names.key === undefined || JSON.rawJSON === undefined) {
   console.error("usage: node from-dynamodb.mjs --key NAME [--sort NAME] [--ttl NAME] <EXPORT >LINES");
-  console.error("Each NAME is that of an attribute. Needs Node.js 22 or later.");
+  console.error("Each NAME is that of an attribute. Needs Node.js 26 or later.");
   process.exit(2);
 }
 

@@ -1,5 +1,5 @@
 // Keeps a SQLite full-text index in step with the bucket "regions" (docs/how-to/follow-changes.md).
-// Needs Node.js 22.19 or later, and the cluster's address in DYNAMOKV_ENDPOINTS.
+// Needs Node.js 26 or later, and the cluster's address in DYNAMOKV_ENDPOINTS.
 import { DatabaseSync } from "node:sqlite";
 import { setTimeout as sleep } from "node:timers/promises";
 import { DynamoClient } from "dynamokv";

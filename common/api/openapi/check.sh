@@ -1,6 +1,6 @@
 #!/bin/sh
 # Checks the OpenAPI documents with third-party tools: both must pass a linter, and a client generated from the
-# document that a node serves must be able to put and get a key. Run `make build` first. Requires npm, Python 3.10
+# document that a node serves must be able to put and get a key. Run `make build` first. Requires npm, Python 3.15
 # or newer with pip, and access to package registries. The last line reports the number of passed and failed checks.
 set -eu
 cd "$(dirname "$0")/../../.."
