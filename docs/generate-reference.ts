@@ -4,6 +4,7 @@
  * searchable on the site. `npm run reference`, `npm run openapi` and `npm run crds` run this file.
  */
 import { readFileSync, writeFileSync } from "node:fs";
+import { isDeepStrictEqual } from "node:util";
 import { adminDocument } from "../common/api/openapi/admin-api.ts";
 import { clientDocument } from "../common/api/openapi/client-api.ts";
 import { settingsTable } from "../node/config/settings.ts";
@@ -50,6 +51,17 @@ interface Operation {
   readonly responses: Readonly<Record<string, Message>>;
 }
 
+interface Endpoint {
+  readonly heading: string;
+  readonly operation: Operation;
+}
+
+/** The cells of a table's row. The first is the name of what the row describes. */
+type Row = readonly string[];
+
+const PARAMETER_COLUMNS = ["Parameter", "In", "Type", "Description"];
+const HEADER_COLUMNS = ["Response header", "Description"];
+
 interface OpenApiDocument {
   readonly info: { readonly description: string };
   readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>;
@@ -60,7 +72,12 @@ interface OpenApiDocument {
 export function referencePages(): Record<string, string> {
   return {
     "docs/reference/client-api.md": renderApi("Client API", "openapi-client.json", clientDocument()),
-    "docs/reference/admin-api.md": renderApi("Admin API", "openapi-admin.json", adminDocument()),
+    "docs/reference/admin-api.md": renderApi(
+      "Admin API",
+      "openapi-admin.json",
+      adminDocument(),
+      clientDocument(),
+    ),
     "docs/reference/crds.md": renderCrds(),
     "docs/reference/settings.md": renderSettings(),
   };
@@ -82,14 +99,29 @@ function renderSettings(): string {
   );
 }
 
-function renderApi(title: string, file: string, document: object): string {
-  const { info, paths, components } = document as OpenApiDocument;
-  const endpoints = Object.entries(paths).flatMap(([path, methods]) =>
-    Object.entries(methods).map(([method, operation]) => ({
-      heading: code(`${method.toUpperCase()} ${path}`),
-      operation,
-    })),
-  );
+/** @param client the client API, to whose page this one links for the endpoints and schemas that both have */
+function renderApi(title: string, file: string, document: object, client?: object): string {
+  const { info, components } = document as OpenApiDocument;
+  const endpoints = listEndpoints(document);
+  const clientEndpoints = client === undefined ? [] : listEndpoints(client);
+  const clientSchemas = (client as OpenApiDocument | undefined)?.components.schemas ?? {};
+  const referToOriginal = ({ heading, operation }: Endpoint): string[] | undefined => {
+    if (clientEndpoints.some((other) => other.heading === heading && isSame(other.operation, operation)))
+      return [referToClientApi(heading)];
+    const forKey = endpoints.find((other) => isSameForItem(other.operation, operation));
+    const sortRows = parameterRows(operation).filter(([name]) => name === code("sort"));
+    return (
+      forKey && [
+        `The same as ${linkTo(forKey.heading)}, with one more parameter:`,
+        table(PARAMETER_COLUMNS, sortRows),
+      ]
+    );
+  };
+  const originals = endpoints.filter((endpoint) => referToOriginal(endpoint) === undefined);
+  const shared = {
+    parameters: findSharedRows(originals.flatMap(({ operation }) => parameterRows(operation))),
+    headers: findSharedRows(originals.flatMap(({ operation }) => headerRows(operation))),
+  };
   const schemas = Object.entries(components.schemas).toSorted(([a], [b]) => a.localeCompare(b, "en"));
   return page(title, "common/api by `npm run openapi`", [
     `${info.description} This page is generated from [${file}](${file}). See ` +
@@ -98,39 +130,113 @@ function renderApi(title: string, file: string, document: object): string {
       ["Endpoint", "Purpose"],
       endpoints.map(({ heading, operation }) => [linkTo(heading), operation.summary]),
     ),
-    ...endpoints.flatMap(({ heading, operation }) => [`## ${heading}`, ...renderOperation(operation)]),
+    ...endpoints.flatMap(({ heading, operation }) => [
+      `## ${heading}`,
+      `${operation.summary}.${operation.security === undefined ? "" : " Requires an [administrator](http-api.md#authentication)."}`,
+      ...(referToOriginal({ heading, operation }) ?? renderOperation(operation, shared)),
+    ]),
+    ...renderSharedRows("Common parameters", PARAMETER_COLUMNS, shared.parameters),
+    ...renderSharedRows("Common response headers", HEADER_COLUMNS, shared.headers),
     "## Schemas",
-    ...schemas.flatMap(([name, schema]) => [`### ${name}`, describe(schema), fieldTable(listFields(schema))]),
+    ...schemas.flatMap(([name, schema]) => [
+      `### ${name}`,
+      ...(isDeepStrictEqual(schema, clientSchemas[name])
+        ? [referToClientApi(name)]
+        : [describe(schema), fieldTable(listFields(schema))]),
+    ]),
   ]);
 }
 
-function renderOperation(operation: Operation): string[] {
-  const { summary, description = "", security, parameters = [], requestBody } = operation;
-  // The 4XX and 5XX entries are the same for all operations, and the conventions page covers them.
-  const responses = Object.entries(operation.responses).filter(([status]) => !status.endsWith("XX"));
-  const headers = new Map(responses.flatMap(([, response]) => Object.entries(response.headers ?? {})));
+function listEndpoints(document: object): Endpoint[] {
+  return Object.entries((document as OpenApiDocument).paths).flatMap(([path, methods]) =>
+    Object.entries(methods).map(([method, operation]) => ({
+      heading: code(`${method.toUpperCase()} ${path}`),
+      operation,
+    })),
+  );
+}
+
+function referToClientApi(heading: string): string {
+  return `The same as in ${linkTo(heading, "the client API", "client-api.md")}.`;
+}
+
+function isSame(a: Operation, b: Operation): boolean {
+  const nothingShared = { parameters: [], headers: [] };
+  return isDeepStrictEqual(renderOperation(a, nothingShared), renderOperation(b, nothingShared));
+}
+
+/** The description is not compared, because that of an item's operation only refers to the key's. */
+function isSameForItem(forKey: Operation, forItem: Operation): boolean {
+  const parameters = forItem.parameters?.filter(({ name }) => name !== "sort") ?? [];
+  return (
+    parameters.length < (forItem.parameters?.length ?? 0) &&
+    isSame({ ...forKey, description: "" }, { ...forItem, description: "", parameters })
+  );
+}
+
+function renderOperation(operation: Operation, shared: Record<"parameters" | "headers", Row[]>): string[] {
+  const { description = "", requestBody } = operation;
   return [
-    `${summary}.${security === undefined ? "" : " Requires an [administrator](http-api.md#authentication)."}`,
     description,
-    table(
-      ["Parameter", "In", "Type", "Description"],
-      parameters.map((parameter) => [
-        code(parameter.name),
-        parameter.in,
-        formatType(parameter.schema),
-        describe({ ...parameter.schema, description: parameter.description }, parameter.required),
-      ]),
-    ),
+    ...renderRows("Common parameters", PARAMETER_COLUMNS, parameterRows(operation), shared.parameters),
     requestBody === undefined ? "" : `Request body: ${formatBody(requestBody)}`,
     table(
       ["Status", "Body", "Description"],
-      responses.map(([status, response]) => [status, formatBody(response), response.description ?? ""]),
+      listResponses(operation).map(([status, response]) => [
+        status,
+        formatBody(response),
+        response.description ?? "",
+      ]),
     ),
+    ...renderRows("Common response headers", HEADER_COLUMNS, headerRows(operation), shared.headers),
+  ];
+}
+
+/** The 4XX and 5XX entries are the same for all operations, and the conventions page covers them. */
+function listResponses({ responses }: Operation): [string, Message][] {
+  return Object.entries(responses).filter(([status]) => !status.endsWith("XX"));
+}
+
+function parameterRows({ parameters = [] }: Operation): Row[] {
+  return parameters.map((parameter) => [
+    code(parameter.name),
+    parameter.in,
+    formatType(parameter.schema),
+    describe({ ...parameter.schema, description: parameter.description }, parameter.required),
+  ]);
+}
+
+function headerRows(operation: Operation): Row[] {
+  const headers = new Map(
+    listResponses(operation).flatMap(([, response]) => Object.entries(response.headers ?? {})),
+  );
+  return [...headers].map(([name, header]) => [code(name), header.description]);
+}
+
+/** Returns the rows that occur more than once. If a name has several meanings, only its most frequent one counts. */
+function findSharedRows(rows: readonly Row[]): Row[] {
+  return [...Map.groupBy(rows, ([name]) => name).values()].flatMap((named) => {
+    const meanings = [...Map.groupBy(named, (row) => row.join("|")).values()];
+    const mostFrequent = meanings.toSorted((a, b) => b.length - a.length)[0]!;
+    return mostFrequent.length > 1 ? [mostFrequent[0]!] : [];
+  });
+}
+
+/** Names the rows that the section `heading` describes, and shows the others in full. */
+function renderRows(heading: string, columns: Row, rows: readonly Row[], shared: readonly Row[]): string[] {
+  const isShared = (row: Row): boolean => shared.some((each) => isDeepStrictEqual(each, row));
+  const names = rows.filter(isShared).map(([name]) => name);
+  return [
+    names.length === 0 ? "" : `${linkTo(heading)}: ${names.join(", ")}.`,
     table(
-      ["Response header", "Description"],
-      [...headers].map(([name, header]) => [code(name), header.description]),
+      columns,
+      rows.filter((row) => !isShared(row)),
     ),
   ];
+}
+
+function renderSharedRows(heading: string, columns: Row, rows: readonly Row[]): string[] {
+  return rows.length === 0 ? [] : [`## ${heading}`, table(columns, rows)];
 }
 
 function formatBody({ content = {} }: Message): string {
@@ -260,20 +366,20 @@ function page(title: string, source: string, blocks: readonly string[]): string 
 }
 
 /** Returns an empty string if there are no rows. */
-function table(header: readonly string[], rows: readonly (readonly string[])[]): string {
+function table(header: Row, rows: readonly Row[]): string {
   if (rows.length === 0) return "";
   return [header, header.map(() => "---"), ...rows]
     .map((cells) => `| ${cells.map((cell) => cell.replaceAll("|", "\\|")).join(" | ")} |`)
     .join("\n");
 }
 
-/** Links to a heading on the same page, by the anchor that GitHub generates for it. */
-function linkTo(heading: string, text = heading): string {
+/** Links to a heading by the anchor that GitHub generates for it. */
+function linkTo(heading: string, text = heading, file = ""): string {
   const anchor = heading
     .toLowerCase()
     .replaceAll(/[^\w -]/g, "")
     .replaceAll(" ", "-");
-  return `[${text}](#${anchor})`;
+  return `[${text}](${file}#${anchor})`;
 }
 
 function code(text: string): string {
