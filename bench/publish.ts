@@ -1,7 +1,7 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { format, resolveConfig } from "prettier";
-import { bulkOverview, bulkReport, type BulkResult } from "./bulk/report.ts";
+import { bulkReport, type BulkResult } from "./bulk/report.ts";
 import type { Comparison } from "./comparison.ts";
 import { describeFailoverRun, failoverChart, failoverReport } from "./failover/report.ts";
 import type { FailoverResults } from "./failover/summary.ts";
@@ -65,13 +65,9 @@ const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
       })),
     ];
   },
-  [BULK_RESULTS]: (json) => {
-    const result = JSON.parse(json) as BulkResult;
-    return [
-      { path: PAGE, section: "bulk", text: bulkOverview(result) },
-      { path: TABLES, section: "bulk", text: bulkReport(result) },
-    ];
-  },
+  [BULK_RESULTS]: (json) => [
+    { path: TABLES, section: "bulk", text: bulkReport(JSON.parse(json) as BulkResult) },
+  ],
   [OVERLOAD_RESULTS]: (json) => {
     const results = JSON.parse(json) as OverloadResults;
     return [

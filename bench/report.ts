@@ -41,15 +41,9 @@ function formatRange(rounds: Rounds, measure: Measure): string {
 export const failedIn = (rounds: Rounds): number =>
   rounds.flat().reduce((sum, { failed }) => sum + failed, 0);
 
-/** The commits of the stored results that a later change to the node has made outdated. */
-const OUTDATED_COMMITS = new Set(["632bfe04", "bb31ffb8", "c0897095", "ee47c1c9"]);
-
-export const isOutdated = (commit: string): boolean => OUTDATED_COMMITS.has(commit);
-
 /** The sentence that says when, where and on which commit of DynamoKV a figure was measured. */
 export function describeRun(run: { date: string; machine: string; version: string }): string {
-  const age = isOutdated(run.version) ? ", which is from before the latest changes to the node" : "";
-  return `Measured on ${run.date} on ${run.machine}, with DynamoKV \`${run.version}\`${age}.`;
+  return `Measured on ${run.date} on ${run.machine}, with DynamoKV \`${run.version}\`.`;
 }
 
 /** DynamoKV is the first of the systems. */

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { format, resolveConfig } from "prettier";
-import { formatInteger, isOutdated, markdownTable, replaceGeneratedSection } from "../bench/report.ts";
+import { formatInteger, markdownTable, replaceGeneratedSection } from "../bench/report.ts";
 import { DATA_WORKLOADS, type DataWorkload, FORGERIES } from "../test/simulator/checkers/verdicts.ts";
 import { type ExplorationSummary, listFailures, readSummary } from "../test/simulator/exploration-summary.ts";
 import { type Detection, readDetections } from "../test/simulator/mutants/detection.ts";
@@ -13,7 +13,6 @@ const EXPLORATION = path.join(import.meta.dirname, "../test/simulator/exploratio
 
 interface Row {
   readonly cells: readonly string[];
-  readonly commits: readonly string[];
   /** If the run failed, the words that introduce its explanation. They identify the run. */
   readonly why: string | false;
 }
@@ -42,14 +41,7 @@ export async function writeReliabilityPage(): Promise<void> {
     const existing = page.split("\n\n").find((paragraph) => paragraph.startsWith(`**${why}.**`));
     return existing ?? `**${why}.** The cause is not known yet.`;
   });
-  const outdated = [...new Set(rows.flatMap(({ commits }) => commits))].filter(isOutdated);
-  const notes =
-    outdated.length === 0 ? [] : [`The node has changed since these commits: ${codeList(outdated)}.`];
-  const withResults = replaceGeneratedSection(
-    page,
-    "results",
-    [table, ...notes, ...explanations].join("\n\n"),
-  );
+  const withResults = replaceGeneratedSection(page, "results", [table, ...explanations].join("\n\n"));
   const text = replaceGeneratedSection(withResults, "forgeries", describeForgeries(exploration));
   writeFileSync(PAGE, await format(text, { ...(await resolveConfig(PAGE)), filepath: PAGE }));
 }
@@ -71,7 +63,6 @@ function faultsRow(title: string, summary: FaultSummary): Row {
       size.join(", "),
       `${outcome}: ${lost} lost, ${resurrected} resurrected, ${corrupt} corrupt, ${wrong} wrong; ${count(summary.staleReads, "stale read")}`,
     ],
-    commits,
     why: failedRuns > 0 && `${title}: why ${outcome} on ${codeList(commits)}`,
   };
 }
@@ -90,7 +81,6 @@ function simulatorRow(exploration: ExplorationSummary): Row {
       `${count(seeds, "seed")}, ${count(operations, "operation")}`,
       failures.join("; ") || "passed",
     ],
-    commits: [commit],
     why: failures.length > 0 && `Why ${subject} failed`,
   };
 }
@@ -107,7 +97,6 @@ function mutantsRow(detections: readonly Detection[]): Row {
       count(detections.length, "mutant"),
       `${missed.length === 0 ? "all" : `all but ${missed.length}`} detected: ${bySeed} by a seed, and ${byScript} by a saved schedule or a test of their own`,
     ],
-    commits,
     why: missed.length > 0 && `Why the tests missed ${codeList(missed)}`,
   };
 }

@@ -1,6 +1,6 @@
 import { describeRun, formatInteger, markdownTable } from "../report.ts";
 
-/** The result of the bulk benchmark, and its tables. */
+/** The result of the bulk benchmark, and its table. */
 
 export interface BulkResult {
   readonly date: string;
@@ -26,14 +26,6 @@ export interface OperationResult {
 
 const formatSeconds = (seconds: number): string =>
   seconds < 10 ? seconds.toFixed(1) : formatInteger(seconds);
-
-/** How long each operation that copies keys has taken. */
-export function bulkOverview(result: BulkResult): string {
-  const rows = result.operations
-    .filter(({ keys }) => keys > 0)
-    .map(({ title, keys, seconds }) => [title, formatSeconds(seconds), formatInteger(keys / seconds)]);
-  return `${markdownTable(["Operation", "Seconds", "Keys/s"], rows, 1)}\n\n${describeRun(result)}`;
-}
 
 export function bulkReport(result: BulkResult): string {
   const rows = result.operations.map(({ title, keys, seconds, diskBytes, clients }) => [
