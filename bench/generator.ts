@@ -33,6 +33,7 @@ export interface Load {
   readonly resets?: boolean;
   readonly connect?: boolean;
   readonly queue?: number;
+  readonly hellos?: number;
   readonly "speculative-retry"?: string;
 }
 

@@ -141,6 +141,7 @@ func main() {
 		debug.SetGCPercent(-1)
 		debug.SetMemoryLimit(2 << 30)
 	}
+	prepareHellos()
 	l.begin()
 	if *rates == "" {
 		l.closedLoop(send, duration, *requests)

@@ -4,8 +4,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"crypto/tls"
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
@@ -62,13 +60,6 @@ func (p *pool) use(ctx context.Context, exchange func(*connection) (isReusable b
 	return err
 }
 
-// Half of the connections offer the usual groups with ML-KEM, and half those without it. The generator has no time to
-// verify certificates.
-var tlsConfigs = [...]*tls.Config{
-	{InsecureSkipVerify: true},
-	{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519, tls.CurveP256, tls.CurveP384, tls.CurveP521}},
-}
-
 func (p *pool) take(until time.Time) (*connection, error) {
 	p.mutex.Lock()
 	if last := len(p.idle) - 1; last >= 0 {
@@ -83,7 +74,7 @@ func (p *pool) take(until time.Time) (*connection, error) {
 		return nil, err
 	}
 	if p.isTLS {
-		conn = tls.Client(conn, tlsConfigs[rand.N(len(tlsConfigs))])
+		conn = startTLS(conn)
 	}
 	return &connection{Conn: conn, buffers: bufio.NewReadWriter(bufio.NewReader(conn), bufio.NewWriter(conn))}, nil
 }

@@ -18,8 +18,8 @@ import {
 } from "../system.ts";
 import { overloadChart } from "./chart.ts";
 import { describeProgress, isFlood, overloadReport, type OverloadResults, type Run } from "./report.ts";
-import { type Bench, runScenario, warmUp } from "./run.ts";
-import { redis, SCENARIOS } from "./scenarios.ts";
+import { type Bench, runScenario, warmUp, warmUpHandshakes } from "./run.ts";
+import { redis, SCENARIOS, tls } from "./scenarios.ts";
 
 /** `make bench-overload`: measures how a cluster behaves when it receives more requests than it can serve. */
 
@@ -106,6 +106,7 @@ async function main(options: Options): Promise<void> {
       const restart = async (): Promise<void> => pinNodes(await cluster.restartWithTls(bench.interrupted));
       await restart();
       for (const target of [cluster, redis(cluster)]) await warmUp(target, bench);
+      await warmUpHandshakes(tls(cluster), bench);
       return { ...bench, own: { cluster, restart, credentials: `bystander:${password}` } };
     },
   );

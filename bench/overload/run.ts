@@ -24,6 +24,7 @@ const DEFAULT_LOAD = { keys: 2_000, "value-bytes": 1_024, connections: 192 };
 const DEFAULT_PHASE: Phase = { percent: 200, seconds: 10 };
 /** Per node. */
 const OPEN_LOOP_CONNECTIONS = 1_024;
+const PREPARED_HANDSHAKES = 2_000;
 const RATES = { bystander: 40, newClients: 20, stranger: 300 };
 /** The closed loop before each run. V8 optimizes the scenario's own code paths during the warm-up. */
 const CAPACITY_SECONDS = { warmup: 2, measured: 4 };
@@ -34,6 +35,12 @@ const IMPORTED_KEYS = 20_000;
 export async function warmUp(target: Target, { interrupted }: Bench): Promise<void> {
   await runGenerator(target, { ...DEFAULT_LOAD, mode: "fill" }, interrupted);
   await runGenerator(target, { ...DEFAULT_LOAD, mode: "mixed", requests: 25_000 }, interrupted);
+}
+
+/** The code that accepts connections must be compiled too. */
+export async function warmUpHandshakes(target: Target, { interrupted }: Bench): Promise<void> {
+  const load = { mode: "get", connections: 16, requests: 3_000, "close-after": "response" } as const;
+  await runGenerator(target, { ...DEFAULT_LOAD, ...load }, interrupted);
 }
 
 export async function runScenario(scenario: Scenario, bench: Bench): Promise<Run> {
@@ -117,10 +124,11 @@ async function prepareLoad(
   if (caller !== undefined)
     return startCaller(caller.language, { ...bench, ...caller, ...target }, bench.interrupted);
   const closedLoop = load.requests === undefined && { seconds: load.seconds ?? DEFAULT_PHASE.seconds };
+  const hellos = /^(https|rediss):/.test(target.endpoints[0]!) ? PREPARED_HANDSHAKES : 0;
   return (rates) =>
     runLoad(
       target,
-      { ...DEFAULT_LOAD, ...load, ...(rates.length > 0 ? openLoop(rates, bench) : closedLoop) },
+      { ...DEFAULT_LOAD, hellos, ...load, ...(rates.length > 0 ? openLoop(rates, bench) : closedLoop) },
       bench.interrupted,
     );
 }

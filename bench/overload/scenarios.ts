@@ -50,7 +50,8 @@ const raw =
     client: "raw",
     endpoints: cluster[ports].map((address) => `${scheme}://${address}`),
   });
-const [http, tls] = [raw("http", "endpoints"), raw("https", "tlsEndpoints")];
+const http = raw("http", "endpoints");
+export const tls = raw("https", "tlsEndpoints");
 export const redis = raw("redis", "redisEndpoints");
 
 /** The generator has a pool for each entry. */
