@@ -67,6 +67,16 @@ export class SocketBuffers<Kind extends Recipient> {
     if (!this.#isWatching) void this.#watch();
   }
 
+  /** Whether a large response may still be in the kernel. */
+  has(recipient: Kind): boolean {
+    return this.#unread.has(recipient);
+  }
+
+  /** Whether the kernel has reported one. */
+  isBehind(recipient: Kind): boolean {
+    return (this.#unread.get(recipient)?.measuredBytes ?? 0) > 0;
+  }
+
   #charge({ user }: Kind, unread: Unread, addedBytes: number): void {
     unread.addedBytes = addedBytes;
     unread.reservation?.release();
@@ -99,7 +109,9 @@ export class SocketBuffers<Kind extends Recipient> {
       unread.measuredBytes = bytes;
       this.#charge(recipient, unread, hasNewResponse ? unread.addedBytes : 0);
       if (bytes > 0) this.#deps.onUnread(recipient, unread);
-      else if (!hasNewResponse) this.#unread.delete(recipient);
+      if (bytes > 0 || hasNewResponse) continue;
+      this.#unread.delete(recipient);
+      if (recipient.socket.writableFinished) recipient.socket.destroy();
     }
   }
 }

@@ -56,6 +56,18 @@ describe("large responses in socket buffers", () => {
       await until(() => node.admission.load().inflightBytes === 0);
     });
 
+  it("are discarded once memory is short, even if the connection was to close after them", async () => {
+    const limits = { pressureIdleTimeoutMs: 100 };
+    const node = (harness = new HttpHarness(limits, { maxInflightBytes: BUDGET }));
+    await node.start();
+    await sendRequest(node, PUT);
+    send(node, request("GET", "/v1/kv/b/k", ["Connection: close"])).socket.pause();
+    await until(() => node.observed.includes("GET 200"));
+    node.admission.openReservation("another").grow(BUDGET);
+    await until(() => node.admission.load().inflightBytes === BUDGET);
+    expect(node.observed).to.include("rejected too_slow");
+  });
+
   for (const isTls of [false, true])
     it(`cost stalled Redis clients${isTls ? " with TLS" : ""} their connections once memory is short`, async () => {
       const node = (harness = new RedisHarness({ maxInflightBytes: BUDGET }));
