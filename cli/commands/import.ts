@@ -125,7 +125,8 @@ It is safe to interrupt and repeat. An export has no bucket settings; apply them
 The URL of a Redis is redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS. The password may be in
 REDISCLI_AUTH instead. Any node stands for its whole Cluster. Each database N goes to the bucket redis.N, with its
 strings, hashes, sets and TTLs. Stop the writers first: the exit code is 0 only if Redis did not change, and the store
-has all of its keys. Other keys in those buckets need --extra. To resume, repeat the command.
+has all of its keys. Other keys in those buckets, which without a DATABASE are all 16, need --extra. To resume, repeat
+the command.
 
 Examples:
   dynamokv import store.jsonl

@@ -121,7 +121,7 @@ class RedisCopy {
     // Only a Redis that has stood still is evidence that it lacks a key.
     if (this.findings.changedInRedis > 0) return;
     for (const name of inventory.missingFromCheck("store", afterMs)) this.#count("extra", name);
-    if (flags.extra === "delete" && !flags.dryRun)
+    if (flags.extra === "delete" && !flags.dryRun && this.#hasCopiedAll())
       await this.#delete(inventory.missingFromCheck("store", afterMs));
   }
 
@@ -143,8 +143,18 @@ class RedisCopy {
     ].filter((problem) => problem !== false);
     for (const problem of problems) io.err(`The copy is not equal to Redis: ${problem}\n`);
     if (extra > 0 && flags.extra === "delete")
-      io.err(`${flags.dryRun ? "A real run would delete" : "Deleted"} ${extraKeys}.\n`);
+      io.err(
+        this.#hasCopiedAll()
+          ? `${flags.dryRun ? "A real run would delete" : "Deleted"} ${extraKeys}.\n`
+          : `Because keys were skipped or rejected, the store keeps ${extraKeys}.\n`,
+      );
     return problems.length === 0;
+  }
+
+  /** A run that fails must delete nothing. A skipped key suggests that the store is in use, and the extra keys its own. */
+  #hasCopiedAll(): boolean {
+    const { changed, deleted, rejected } = this.progress.counts;
+    return changed + deleted + rejected === 0;
   }
 
   /**

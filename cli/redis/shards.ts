@@ -5,6 +5,8 @@ import { Connection, type Server, SourceError } from "./connection.ts";
 
 export interface Shard {
   readonly connection: Connection;
+  /** Changes when the server restarts. Empty if the server does not tell it. */
+  readonly runId: string;
   /** Those that have keys. */
   readonly databases: readonly Database[];
 }
@@ -93,12 +95,12 @@ function unstable(problem: string): SourceError {
 
 async function describeShard(connection: Connection): Promise<Shard> {
   // A server that is loading its data replies to INFO with too few keys, but refuses this.
-  const [, info] = await connection.send([["DBSIZE"], ["INFO", "keyspace"]]);
+  const [, info] = await connection.send([["DBSIZE"], ["INFO"]]);
   const databases = [...String(info).matchAll(/^db(\d+):keys=(\d+).*/gm)].map(([line, number, keys]) => ({
     number: Number(number),
     keys: Number(keys),
     // The second name is Valkey's.
     hasFieldTtls: /(?:subexpiry|volatile_items)=[1-9]/.test(line),
   }));
-  return { connection, databases };
+  return { connection, runId: field(String(info), "run_id") ?? "", databases };
 }

@@ -57,10 +57,15 @@ describe("dynamokv import from Redis", () => {
   }
 
   /** Forwards to the server, but runs `action` before the nth request that has `word`. Drops the connection if that returns true. */
-  async function intercept({ port }: RedisServer, word: string, nth: number, action: () => Promise<unknown>) {
+  async function intercept(
+    target: { port: number },
+    word: string,
+    nth: number,
+    action: () => Promise<unknown>,
+  ) {
     let seen = 0;
     const proxy = createServer((socket) => {
-      const server = connect(port, "127.0.0.1").on("error", () => socket.destroy());
+      const server = connect(target.port, "127.0.0.1").on("error", () => socket.destroy());
       server.pipe(socket);
       const forward = async () => {
         for await (const chunk of socket) {
@@ -137,9 +142,13 @@ describe("dynamokv import from Redis", () => {
     await client.multi().set("k", "zero").select(15).set("k", "fifteen").exec();
     expect(expectCode(await run(`${url}/3`), 2).err).to.include("databases, which have keys: 0, 15");
     expect(expectCode(await run(`${url}/15`, "--dry-run"), 0).out).to.match(/^create +redis\.15\/k\nDry run/);
-    expect(expectCode(await run(url), 0).out).to.equal("imported 2 keys\n");
+    expect(expectCode(await run(url, "--extra", "keep"), 0).out).to.equal("imported 2 keys\n");
     const replies = await ours.pipeline().select(0).get("k").select(15).get("k").exec();
     expect(replies!.map(([, reply]) => reply)).to.deep.equal(["OK", "zero", "OK", "fifteen"]);
+    await client.del("k");
+    expect(expectCode(await run(url), 1).err).to.include("keys that Redis does not have");
+    expectCode(await run(url, "--extra", "delete"), 0);
+    expect(await ours.get("k")).to.equal(null);
     expect(expectCode(await run(url, "--into", "redis.1"), 2).err).to.include("number of one database");
     expect(expectCode(await run(`${url}/0`, "--into", "carts"), 2).err).to.include("redis.0 to redis.15");
     const wide = await servers.start(() => ["--databases", "32"]);
@@ -155,8 +164,19 @@ describe("dynamokv import from Redis", () => {
     await ours.hset("h", "g", 2);
     expect(await counts(1)).to.include({ stored: 0, same: 1, changed: 1, deleted: 1 });
     expect([await ours.get("a"), await ours.hlen("h")]).to.deep.equal([null, 2]);
+    await ours.set("own", 1);
+    const { err } = expectCode(await copy("--extra", "delete"), 1);
+    expect(err).to.include("the store keeps 1 keys").and.not.include("Deleted");
     expect(await counts(1, "--missing")).to.include({ stored: 1, changed: 1 });
-    expect(await counts(0, "--replace")).to.include({ stored: 1, same: 2 });
+    await source.client.rpush("list", "job");
+    expect(await counts(1, "--replace", "--extra", "delete")).to.include({
+      stored: 1,
+      same: 2,
+      rejected: 1,
+      extraDeleted: 0,
+    });
+    await source.client.del("list");
+    expect(await counts(0, "--extra", "delete")).to.include({ same: 3, extraDeleted: 1 });
     await expectEqual(source.client);
   });
 
@@ -206,6 +226,30 @@ describe("dynamokv import from Redis", () => {
     expect(await ours.get("own")).to.equal("1");
     await counts(0, "--replace", "--extra", "delete");
     await expectEqual(source.client);
+  });
+
+  it("deletes nothing if Redis loses its data before it is scanned", async () => {
+    await useNewDatabase();
+    const keys = range(10).map((i) => `k${i}`);
+    const fill = () => source.client.mset(keys.flatMap((key) => [key, 1]));
+    await fill();
+    await counts(0);
+    const restarted = await servers.start();
+    await restarted.client.mset(keys.slice(1).flatMap((key) => [key, 1]));
+    const losses: [message: string, lose: (server: { port: number }) => unknown][] = [
+      ["from 10 to 0 keys", () => source.client.flushall()],
+      ["from 10 to 2 keys", () => source.client.del(keys.slice(2))],
+      ["has restarted", (server) => (server.port = restarted.port)],
+    ];
+    for (const [message, lose] of losses) {
+      await fill();
+      const server = { port: source.port };
+      // The survey asks first, and each scan again. The scan that loses its connection starts over.
+      const port = await intercept(server, "DBSIZE", 2, async () => (await lose(server), true));
+      const args = [`redis://127.0.0.1:${port}/0`, ...into(), "--replace", "--extra", "delete"];
+      expect(expectCode(await run(...args), 1).err).to.include(message);
+      expect(await ours.keys("*")).to.have.members(keys);
+    }
   });
 
   it("outlasts a lost connection, and keys that expire meanwhile", async () => {
