@@ -1,5 +1,6 @@
 import { DynamoError } from "./errors.ts";
 import type { Call } from "./retry.ts";
+import { KEY_PATH } from "./router.ts";
 
 /** The client's queue of calls: rule 11 of docs/reference/client-contract.md. */
 
@@ -9,8 +10,14 @@ const STANDING_MS = 100;
 const OLDEST_EVERY = 4;
 /** How long the queue remembers that a call has given up. */
 const PATIENCE_MEMORY_MS = 1_000;
+/** How often the queue looks again while it keeps a slot free, because time alone ends a call's lateness. */
+const RECHECK_MS = 100;
+/** The key of a call that can touch any key, such as a batch or a listing. */
+const ANY_KEY = "";
 
-type QueuedRequest = Partial<Pick<Call, "signal" | "requestId" | "firstSentMs" | "isRepeat">>;
+type QueuedRequest = Partial<
+  Pick<Call, "method" | "path" | "signal" | "requestId" | "firstSentMs" | "isRepeat">
+>;
 
 interface Waiter {
   readonly sinceMs: number;
@@ -20,6 +27,37 @@ interface Waiter {
   readonly start: () => void;
 }
 
+/** Waiting calls in the order of their arrival. Any of them can leave, in amortized constant time. */
+class Line {
+  /** Keyed by ticket, from #first to #last. A call that has left the middle leaves a gap. */
+  readonly #waiters = new Map<number, Waiter>();
+  #first = 0;
+  #last = -1;
+
+  get size(): number {
+    return this.#waiters.size;
+  }
+
+  get oldest(): Waiter | undefined {
+    return this.#waiters.get(this.#first);
+  }
+
+  get newest(): Waiter | undefined {
+    return this.#waiters.get(this.#last);
+  }
+
+  /** Returns the function that removes the call. Call it once. */
+  add(waiter: Waiter): () => void {
+    const ticket = ++this.#last;
+    this.#waiters.set(ticket, waiter);
+    return () => {
+      this.#waiters.delete(ticket);
+      while (this.#first <= this.#last && !this.#waiters.has(this.#first)) this.#first += 1;
+      while (this.#first <= this.#last && !this.#waiters.has(this.#last)) this.#last -= 1;
+    };
+  }
+}
+
 /**
  * Limits the number of concurrent calls. Without it, a burst of thousands of calls would wait inside the connection
  * pool and time out there as if the node were unresponsive.
@@ -27,10 +65,12 @@ interface Waiter {
 export class CallQueue {
   readonly #maxConcurrency: number;
   readonly #queueTimeoutMs: number;
-  /** Keyed by ticket, from #firstTicket to #lastTicket. A call that has left the middle leaves a gap. */
-  readonly #waiting = new Map<number, Waiter>();
-  #firstTicket = 0;
-  #lastTicket = -1;
+  readonly #waiting = new Line();
+  /** The waiting calls that may overtake, because no write to their key was waiting when they arrived. */
+  readonly #independent = new Line();
+  /** How many of the waiting calls write each key. */
+  readonly #writes = new Map<string, number>();
+  #isRecheckPending = false;
   #running = 0;
   #turns = 0;
   /** When a call last gave up in the queue, and how long it had waited. */
@@ -57,13 +97,14 @@ export class CallQueue {
     }
   }
 
-  #waitForTurn({ signal, requestId = "", firstSentMs, isRepeat = false }: QueuedRequest): Promise<void> {
+  #waitForTurn(request: QueuedRequest): Promise<void> {
+    const { signal, requestId = "", firstSentMs, isRepeat = false } = request;
     return new Promise((resolve, reject) => {
-      const [ticket, sinceMs] = [++this.#lastTicket, performance.now()];
+      const sinceMs = performance.now();
       const dequeue = (): void => {
         clearTimeout(timer);
         signal?.removeEventListener("abort", abort);
-        this.#remove(ticket);
+        remove();
       };
       const fail = (code: "client_busy" | "aborted", message: string): void => {
         dequeue();
@@ -79,33 +120,57 @@ export class CallQueue {
         dequeue();
         resolve();
       };
-      this.#waiting.set(ticket, { sinceMs, turns: this.#turns, start });
+      const remove = this.#add({ sinceMs, turns: this.#turns, start }, request);
       if (signal?.aborted) abort();
       else this.#admit();
     });
   }
 
-  #remove(ticket: number): void {
-    this.#waiting.delete(ticket);
-    while (this.#firstTicket <= this.#lastTicket && !this.#waiting.has(this.#firstTicket))
-      this.#firstTicket += 1;
-    while (this.#firstTicket <= this.#lastTicket && !this.#waiting.has(this.#lastTicket))
-      this.#lastTicket -= 1;
+  /** Returns the function that removes the call. */
+  #add(waiter: Waiter, { method = "GET", path = "" }: QueuedRequest): () => void {
+    // The items of a key count as that key.
+    const key = KEY_PATH.exec(path)?.slice(1).join("/") ?? ANY_KEY;
+    const writes = method !== "GET" && method !== "HEAD";
+    const isIndependent = key !== ANY_KEY && !this.#writes.has(key) && !this.#writes.has(ANY_KEY);
+    const leaveWaiting = this.#waiting.add(waiter);
+    const leaveIndependent = isIndependent ? this.#independent.add(waiter) : undefined;
+    if (writes) this.#countWrite(key, 1);
+    return () => {
+      leaveWaiting();
+      leaveIndependent?.();
+      if (writes) this.#countWrite(key, -1);
+    };
+  }
+
+  #countWrite(key: string, change: 1 | -1): void {
+    const count = (this.#writes.get(key) ?? 0) + change;
+    if (count === 0) this.#writes.delete(key);
+    else this.#writes.set(key, count);
   }
 
   #admit(): void {
     while (this.#running < this.#maxConcurrency && this.#waiting.size > 0) {
       const next = this.#next();
-      if (next === undefined) return;
+      if (next === undefined) return this.#admitLater();
       this.#running += 1;
       this.#turns += 1;
       next.start();
     }
   }
 
-  /** Returns undefined if the slot should stay free until another call arrives or ends. */
+  #admitLater(): void {
+    if (this.#isRecheckPending) return;
+    this.#isRecheckPending = true;
+    setTimeout(() => {
+      this.#isRecheckPending = false;
+      this.#admit();
+    }, RECHECK_MS).unref();
+  }
+
+  /** Returns undefined if the slot should stay free for now. */
   #next(): Waiter | undefined {
-    const [oldest, newest] = [this.#waiting.get(this.#firstTicket)!, this.#waiting.get(this.#lastTicket)!];
+    const oldest = this.#waiting.oldest!;
+    const newest = this.#independent.newest ?? oldest;
     // In a single burst, no call has more time left than the oldest.
     if (this.#maxConcurrency === 1 || newest.sinceMs - oldest.sinceMs < STANDING_MS) return oldest;
     const nowMs = performance.now();

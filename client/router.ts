@@ -21,7 +21,7 @@ const HOT_GETS = 8;
 const MAX_COUNTED = 1_024;
 /** The application is warned once this many probes and fetches have failed, with no routed call between them. */
 const WARN_AFTER = 3;
-const KEY_PATH = /^\/v1\/(?:kv|items)\/([^/]+)\/([^/]+)/;
+export const KEY_PATH = /^\/v1\/(?:kv|items)\/([^/]+)\/([^/]+)/;
 
 type Headers = Readonly<Record<string, string>>;
 

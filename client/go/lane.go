@@ -29,7 +29,7 @@ type lane struct {
 
 // newLane takes 0 for no limit.
 func newLane(maxConcurrency int) *lane {
-	return &lane{queue: queue{limit: maxConcurrency}, tokens: maxTokens}
+	return &lane{queue: queue{limit: maxConcurrency, writes: map[string]int{}}, tokens: maxTokens}
 }
 
 func (l *lane) addTokens(n float64) {

@@ -18,30 +18,37 @@ const (
 	oldestEvery = 4
 	// How long the queue remembers that a call has given up.
 	patienceMemory = time.Second
+	// How often the queue looks again while it keeps a slot free, because time alone ends a call's lateness.
+	recheckEvery = 100 * time.Millisecond
 )
 
 // A queue limits the calls in flight.
 type queue struct {
 	limit int // It is 0 for no limit.
 
-	mutex    sync.Mutex
-	waiting  list.List // Of *waiter, oldest first.
-	running  int
-	turns    uint
-	gaveUp   time.Time     // When a call last gave up in the queue.
-	patience time.Duration // How long that call had waited.
+	mutex       sync.Mutex
+	waiting     list.List      // Of *waiter, oldest first.
+	independent list.List      // Those that may overtake, because no write to their key was waiting when they arrived.
+	writes      map[string]int // How many of the waiting calls write each key.
+	recheck     *time.Timer    // It is nil unless one is pending.
+	running     int
+	turns       uint
+	gaveUp      time.Time     // When a call last gave up in the queue.
+	patience    time.Duration // How long that call had waited.
 }
 
 type waiter struct {
-	place *list.Element // It is nil once the call has its turn.
-	turn  chan struct{} // It is closed then.
-	since time.Time
-	turns uint // How many the queue had given when the call arrived. Calls that were queued at once share it.
+	place            *list.Element // It is nil once the call has its turn.
+	turn             chan struct{} // It is closed then.
+	independentPlace *list.Element // It is nil if the call may not overtake.
+	writtenKey       string        // The bucket and the key that it writes or renews, or else empty.
+	since            time.Time
+	turns            uint // How many the queue had given when the call arrived. Calls that were queued at once share it.
 }
 
 // enter waits for the call's turn. Unless it fails, the call must leave.
-func (q *queue) enter(ctx context.Context) *Error {
-	w := q.add()
+func (q *queue) enter(ctx context.Context, call *call) *Error {
+	w := q.add(call)
 	if w == nil {
 		return nil
 	}
@@ -63,7 +70,7 @@ func (q *queue) enter(ctx context.Context) *Error {
 }
 
 // add returns nil if the call need not wait.
-func (q *queue) add() *waiter {
+func (q *queue) add(call *call) *waiter {
 	q.mutex.Lock()
 	defer q.mutex.Unlock()
 	if q.limit == 0 || (q.running < q.limit && q.waiting.Len() == 0) {
@@ -71,6 +78,17 @@ func (q *queue) add() *waiter {
 		return nil
 	}
 	w := &waiter{turn: make(chan struct{}), since: time.Now(), turns: q.turns}
+	// A call without a key, such as a listing, can read any key, so it never overtakes.
+	if names := pathOfKey.FindStringSubmatch(call.path); names != nil {
+		key := names[1] + "/" + names[2]
+		if q.writes[key] == 0 {
+			w.independentPlace = q.independent.PushBack(w)
+		}
+		if call.isStamped() {
+			w.writtenKey = key
+			q.writes[key]++
+		}
+	}
 	w.place = q.waiting.PushBack(w)
 	q.admit()
 	return w
@@ -81,7 +99,7 @@ func (q *queue) giveUp(w *waiter) {
 	defer q.mutex.Unlock()
 	q.gaveUp, q.patience = time.Now(), time.Since(w.since)
 	if w.place != nil {
-		q.waiting.Remove(w.place)
+		q.remove(w)
 		return
 	}
 	// Its turn has come at the same time.
@@ -96,24 +114,51 @@ func (q *queue) leave() {
 	q.admit()
 }
 
+// remove needs the mutex.
+func (q *queue) remove(w *waiter) {
+	q.waiting.Remove(w.place)
+	w.place = nil
+	if w.independentPlace != nil {
+		q.independent.Remove(w.independentPlace)
+	}
+	if q.writes[w.writtenKey] > 1 {
+		q.writes[w.writtenKey]--
+	} else {
+		delete(q.writes, w.writtenKey)
+	}
+}
+
+func (q *queue) admitAgain() {
+	q.mutex.Lock()
+	defer q.mutex.Unlock()
+	q.recheck = nil
+	q.admit()
+}
+
 // admit needs the mutex.
 func (q *queue) admit() {
 	for q.running < q.limit && q.waiting.Len() > 0 {
 		w := q.next()
 		if w == nil {
+			if q.recheck == nil {
+				q.recheck = time.AfterFunc(recheckEvery, q.admitAgain)
+			}
 			return
 		}
-		q.waiting.Remove(w.place)
-		w.place = nil
+		q.remove(w)
 		q.running++
 		q.turns++
 		close(w.turn)
 	}
 }
 
-// next returns nil if the slot should stay free until another call arrives or ends.
+// next returns nil if the slot should stay free for now.
 func (q *queue) next() *waiter {
-	oldest, newest := q.waiting.Front().Value.(*waiter), q.waiting.Back().Value.(*waiter)
+	oldest := q.waiting.Front().Value.(*waiter)
+	if q.independent.Len() == 0 {
+		return oldest
+	}
+	newest := q.independent.Back().Value.(*waiter)
 	overtakes := time.Since(oldest.since) < queueTimeout/2 && time.Since(newest.since) < standing &&
 		newest.turns != oldest.turns && q.turns%oldestEvery != 0
 	switch {

@@ -70,7 +70,7 @@ func (c *call) writes() bool {
 func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 	call.id, call.attempt = cmp.Or(call.id, newID()), max(1, call.attempt)
 	lane := c.lanes[call.lane]
-	if err := lane.enter(ctx); err != nil {
+	if err := lane.enter(ctx, call); err != nil {
 		return nil, call.failedWith(err)
 	}
 	defer lane.leave()

@@ -419,6 +419,8 @@ cases:
 #   deadlineMs       the application gives each put up after this long
 #   atLeast          how many must succeed `withinMs` of their start (default: all)
 #   atMostAbandoned  bounds the requests that the client resets (default: 0)
+#   sharedEvery      one of this many puts writes the same key. These must arrive in order.
+#   before           groups of other puts, which start first, 50 ms apart, and may fail. The server needs `takesMs` for each.
 
 overload:
   - name: at twice the capacity, fresh calls overtake the others, which are served later
@@ -439,6 +441,28 @@ overload:
     times: 1280
     atOnce: 128
     withinMs: 6000
+
+  - name: a fresh call does not overtake a write to its key
+    times: 640
+    everyMs: 4
+    sharedEvery: 10
+    withinMs: 20000
+
+  - name: a late write is not passed over for a later one to its key
+    times: 768
+    everyMs: 4
+    sharedEvery: 10
+    deadlineMs: 1500
+    withinMs: 2000
+    atLeast: 250
+    atMostAbandoned: 128
+
+  - name: after a cancellation, free slots do not wait for a slow call to end
+    before: [{ times: 1, takesMs: 4000 }, { times: 63 }, { times: 1, deadlineMs: 400 }]
+    times: 2
+    everyMs: 150
+    withinMs: 3000
+    atMostAbandoned: 1
 
 # The cases of the section "Routing". Each has a new process, whose client reads a binding with one endpoint. That serves a
 # table of `members` scripted servers (default: 6), with three replicas. A member refuses a request for another cluster.

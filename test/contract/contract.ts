@@ -116,7 +116,11 @@ export function describeContract(name: string, commandLine: string): void {
       // Nothing can interrupt a Python thread that waits for a lock, so the blocking client has no deadlines.
       const hasDeadlines = commandLine !== DRIVERS.Python;
       for (const each of overload)
-        if (hasDeadlines || each.deadlineMs === undefined) it(each.name, () => runOverloadCase(driver, each));
+        if (
+          hasDeadlines ||
+          [each, ...(each.before ?? [])].every(({ deadlineMs }) => deadlineMs === undefined)
+        )
+          it(each.name, () => runOverloadCase(driver, each));
     });
     describe("routing", () => {
       for (const each of routing) it(each.name, () => runRoutingCase(commandLine, each));

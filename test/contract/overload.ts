@@ -15,16 +15,32 @@ export interface OverloadCase {
   readonly withinMs: number;
   readonly atLeast?: number;
   readonly atMostAbandoned?: number;
+  readonly sharedEvery?: number;
+  readonly before?: readonly { times: number; takesMs?: number; deadlineMs?: number }[];
 }
 
 const SERVICE_MS = 500;
 
 export async function runOverloadCase(driver: Driver, testCase: OverloadCase): Promise<void> {
-  const { name, times, everyMs = 0, atOnce = Infinity, deadlineMs, withinMs } = testCase;
+  const {
+    name,
+    times,
+    everyMs = 0,
+    atOnce = Infinity,
+    deadlineMs,
+    withinMs,
+    sharedEvery,
+    before = [],
+  } = testCase;
   let abandoned = 0;
-  const server = await ScriptedServer.start(({ method, socket }) => {
+  const sharedPuts: { index: number; atMs: number }[] = [];
+  const server = await ScriptedServer.start(({ method, target, body, socket }) => {
     if (method !== "PUT") return { status: 200, headers: { [TIME_HEADER]: String(Date.now()) } };
-    return sleep(SERVICE_MS).then(() => {
+    const [index, takesMs] = String(body).split(" ").map(Number);
+    // Only the first attempt shows when a call has left the queue.
+    if (target.includes("/shared?") && !sharedPuts.some((each) => each.index === index))
+      sharedPuts.push({ index: index!, atMs: performance.now() });
+    return sleep(takesMs ?? SERVICE_MS).then(() => {
       if (socket.destroyed) abandoned += 1;
       return { status: 204, headers: { "X-Dynamo-Context": "written", ETag: '"2"' } };
     });
@@ -36,8 +52,8 @@ export async function runOverloadCase(driver: Driver, testCase: OverloadCase): P
       ...client,
       call: "put",
       bucket: "b",
-      key: `key-${i}`,
-      value: "v",
+      key: sharedEvery !== undefined && i % sharedEvery === 0 ? "shared" : `key-${i}`,
+      value: String(i),
       deadlineMs,
     });
     return { ...reply, tookMs: performance.now() - startedMs };
@@ -45,10 +61,25 @@ export async function runOverloadCase(driver: Driver, testCase: OverloadCase): P
   try {
     // The first call loads the client's code.
     await driver.run({ ...client, call: "put", bucket: "b", key: "first", value: "v" });
+    const others: Promise<Reply>[] = [];
+    for (const group of before) {
+      const value = `0 ${group.takesMs ?? SERVICE_MS}`;
+      const command = { ...client, call: "put", bucket: "b", value, deadlineMs: group.deadlineMs } as const;
+      for (let i = 0; i < group.times; i++)
+        others.push(driver.run({ ...command, key: `other-${others.length}` }));
+      await sleep(50);
+    }
     const limit = pLimit(atOnce);
     const replies = await Promise.all(
       Array.from({ length: times }, (_, i) => sleep(i * everyMs).then(() => limit(put, i))),
     );
+    await Promise.all(others);
+    // Calls that leave the queue at almost the same time race on their connections.
+    const overtaken = sharedPuts.filter(({ index, atMs }) =>
+      sharedPuts.some((other) => other.index > index && other.atMs < atMs - SERVICE_MS / 2),
+    );
+    expect(overtaken, "puts that a later one has overtaken").to.deep.equal([]);
+    if (sharedEvery !== undefined) expect(sharedPuts.length, "puts of the shared key").to.be.above(1);
     const served = replies.filter(({ error }) => error === undefined);
     if (deadlineMs === undefined) expect(served.length, "calls served").to.equal(times);
     const timely = served.filter(({ tookMs }) => tookMs < withinMs);

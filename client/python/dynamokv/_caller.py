@@ -1,7 +1,5 @@
 """Turns a call into a bounded series of attempts, by the rules of docs/reference/client-contract.md."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random
@@ -153,7 +151,7 @@ class Caller:
         return await self._call_in_turn(self._lease_queue, call, stop, self._background_budget)
 
     async def _call_in_turn(self, queue: CallQueue, call: Call, stop: Stop, budget: RetryBudget) -> Result:
-        with queue.ticket() as ticket:
+        with queue.ticket(call.method, call.path) as ticket:
             try:
                 await queue.wait(ticket)
             except DynamoError as busy:

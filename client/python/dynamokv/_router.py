@@ -4,8 +4,6 @@ The rules are under "Routing" in docs/reference/client-contract.md. No call wait
 no lock, which a fork could leave held. A race between threads costs at most a hop or a probe.
 """
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import json
@@ -30,7 +28,7 @@ _MAX_ROUTED = 200  # the members share this many attempts in flight equally, whi
 _HOT_GETS = 8  # A key is hot after this many gets. The counts start over with each table, and after _MAX_COUNTED keys.
 _MAX_COUNTED = 1024
 _WARN_AFTER = 3  # The application is warned once this many probes and fetches have failed, with no routed call between them.
-_KEY_PATH = re.compile(r"/v1/(?:kv|items)/([^/]+)/([^/]+)")
+KEY_PATH = re.compile(r"/v1/(?:kv|items)/([^/]+)/([^/]+)")
 
 
 @dataclass
@@ -106,7 +104,7 @@ class Router:
 
     def route(self, method: str, path: str, query: Mapping[str, object], headers: Mapping[str, str]) -> Route | None:
         """Returns None if the call should start at the configured endpoints."""
-        if (names := _KEY_PATH.match(path)) is None:
+        if (names := KEY_PATH.match(path)) is None:
             return None
         if time.monotonic() >= self._refresh_at:
             self._refresh_at = time.monotonic() + _REFRESH_S

@@ -25,6 +25,33 @@ async function codeOf(promise: Promise<unknown>): Promise<string> {
   }
 }
 
+/** Takes a method and a path below /v1. */
+function request(line: string) {
+  const [method, path] = line.split(" ");
+  return { method: method as "GET", path: `/v1/${path}` };
+}
+
+/** Frees a slot of a standing queue, and returns which call gets it: the "oldest", or `fresh`, which follows `earlier`. */
+async function nextTurn(earlier: string, fresh: string, { waitMs = 150, isLate = false }) {
+  const queue = new CallQueue({ maxConcurrency: 2, queueTimeoutMs: 4_000 });
+  const started: string[] = [];
+  const calls = ["a", "b", "c", "oldest", "earlier", "fresh"].map((name) => pendingCall(name, started));
+  const lines = ["PUT kv/b/a", "PUT kv/b/b", "PUT kv/b/k", "GET kv/b/oldest", earlier];
+  const runs = lines.map((line, i) => queue.run(calls[i]!.call, request(line)));
+  const canceled = codeOf(
+    queue.run(() => Promise.resolve(), {
+      ...request("PUT kv/b/k"),
+      signal: AbortSignal.timeout(isLate ? 140 : 0),
+    }),
+  );
+  calls[0]!.finish();
+  await Promise.all([canceled, sleep(waitMs)]);
+  runs.push(queue.run(calls[5]!.call, request(fresh)));
+  for (const { finish } of calls) finish();
+  await Promise.allSettled(runs);
+  return started[3];
+}
+
 describe("CallQueue", () => {
   it("runs queued calls in order and skips those that were aborted", async () => {
     const queue = new CallQueue({ maxConcurrency: 2, queueTimeoutMs: 10_000 });
@@ -57,14 +84,37 @@ describe("CallQueue", () => {
       const started: string[] = [];
       const names = "abcdefghij".split("");
       const calls = names.map((each) => pendingCall(each, started));
-      const runs = calls.slice(0, 5).map(({ call }) => queue.run(call, {}));
+      const runs = calls.slice(0, 5).map(({ call }) => queue.run(call, request("GET kv/b/k")));
       if (hasTurnBetween) calls[0]!.finish();
       await sleep(150);
-      runs.push(...calls.slice(5).map(({ call }) => queue.run(call, {})));
+      runs.push(...calls.slice(5).map(({ call }) => queue.run(call, request("GET kv/b/k"))));
       for (const { finish } of calls) finish();
       await Promise.all(runs);
       expect(started).to.deep.equal(names);
     });
+
+  for (const [earlier, fresh, next] of [
+    ["PUT kv/b/k", "PUT kv/b/k", "oldest"],
+    ["PUT kv/b/k", "DELETE kv/b/k", "oldest"],
+    ["POST kv/b/k", "GET kv/b/k", "oldest"],
+    ["PATCH kv/b/k", "PUT kv/b/k", "oldest"],
+    ["PUT items/b/k/1", "DELETE items/b/k", "oldest"],
+    ["DELETE items/b/k", "PUT items/b/k/1", "oldest"],
+    ["POST batch", "GET kv/b/k", "oldest"],
+    ["PUT kv/b/k", "POST batch", "oldest"],
+    ["PUT kv/b/k", "GET kv/b", "oldest"],
+    ["PUT kv/b/k2", "PUT kv/b/k", "fresh"],
+    ["PUT kv/other/k", "PUT kv/b/k", "fresh"],
+    ["GET kv/b/k", "GET kv/b/k", "fresh"],
+  ] as const)
+    it(`gives the turn to the ${next} call if ${fresh} follows ${earlier}`, async () => {
+      const turns = [false, true].map((isLate) => nextTurn(earlier, fresh, { isLate }));
+      expect(await Promise.all(turns)).to.deep.equal([next, next]);
+    });
+
+  it("lets no call overtake one that has used up half of its time in the queue", async () => {
+    expect(await nextTurn("PUT kv/b/k2", "PUT kv/b/k", { waitMs: 2_050 })).to.equal("oldest");
+  });
 
   it("rejects with client_busy, without an endpoint, if a call is queued too long", async () => {
     const queue = new CallQueue({ maxConcurrency: 1, queueTimeoutMs: 20 });

@@ -1,10 +1,15 @@
 package io.dynamokv;
 
 import static io.dynamokv.ClusterClock.monotonicMs;
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import java.util.Comparator;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.TreeSet;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.regex.Matcher;
 
 /**
  * Limits the calls in flight, by rule 11 of docs/reference/client-contract.md. Otherwise each call of a burst would
@@ -17,16 +22,24 @@ final class CallQueue {
   private static final int OLDEST_EVERY = 4;
   /** How long the queue remembers that a call has given up. */
   private static final long PATIENCE_MEMORY_MS = 1_000;
+  /** How often the queue looks again while it keeps a slot free, because time alone ends a call's lateness. */
+  private static final long RECHECK_MS = 100;
 
   /**
    * @param turn opens when the call may begin
+   * @param writtenKey the bucket and the key that the call writes or renews, or null
    * @param turns how many the queue had given when the call arrived. Calls that were queued at once share it.
    */
-  record Ticket(CountDownLatch turn, long number, long sinceMs, long turns) {}
+  record Ticket(CountDownLatch turn, long number, String writtenKey, long sinceMs, long turns) {}
 
   private final int limit;
   private final long timeoutMs;
   private final TreeSet<Ticket> waiting = new TreeSet<>(Comparator.comparingLong(Ticket::number));
+  /** The waiting calls that may overtake, because no write to their key was waiting when they arrived. */
+  private final TreeSet<Ticket> independent = new TreeSet<>(waiting.comparator());
+  /** How many of the waiting calls write each key. */
+  private final Map<String, Integer> writes = new HashMap<>();
+  private boolean isRecheckPending;
   private int running;
   private long tickets;
   private long turns;
@@ -41,15 +54,20 @@ final class CallQueue {
   }
 
   /** Pass the ticket to {@link #leave}, whether its turn has come or not. */
-  synchronized Ticket enter() {
-    var ticket = new Ticket(new CountDownLatch(1), tickets++, monotonicMs(), turns);
+  synchronized Ticket enter(Call<?> call) {
+    Matcher names = Router.KEY_PATH.matcher(call.target);
+    String key = names.lookingAt() ? names.group(1) + "/" + names.group(2) : null;
+    var ticket = new Ticket(new CountDownLatch(1), tickets++, call.isStamped() ? key : null, monotonicMs(), turns);
     waiting.add(ticket);
+    // A call without a key, such as a listing, can read any key, so it never overtakes.
+    if (key != null && !writes.containsKey(key)) independent.add(ticket);
+    if (ticket.writtenKey != null) writes.merge(key, 1, Integer::sum);
     admit();
     return ticket;
   }
 
   synchronized void leave(Ticket ticket) {
-    if (waiting.remove(ticket)) {
+    if (remove(ticket)) {
       patienceMs = monotonicMs() - ticket.sinceMs;
       patienceUntilMs = monotonicMs() + PATIENCE_MEMORY_MS;
     } else {
@@ -58,21 +76,40 @@ final class CallQueue {
     }
   }
 
+  /** Returns whether the call was waiting. */
+  private boolean remove(Ticket ticket) {
+    if (!waiting.remove(ticket)) return false;
+    independent.remove(ticket);
+    writes.computeIfPresent(ticket.writtenKey, (_, count) -> count == 1 ? null : count - 1);
+    return true;
+  }
+
+  private synchronized void admitAgain() {
+    isRecheckPending = false;
+    admit();
+  }
+
   private void admit() {
     while (running < limit && !waiting.isEmpty()) {
       Ticket next = next();
-      if (next == null) return;
-      waiting.remove(next);
+      if (next == null) {
+        // It runs on the timer's own thread, because the application may keep the common pool busy.
+        if (!isRecheckPending)
+          CompletableFuture.delayedExecutor(RECHECK_MS, MILLISECONDS, Runnable::run).execute(this::admitAgain);
+        isRecheckPending = true;
+        return;
+      }
+      remove(next);
       running++;
       turns++;
       next.turn.countDown();
     }
   }
 
-  /** Returns null if the slot should stay free until another call arrives or ends. */
+  /** Returns null if the slot should stay free for now. */
   private Ticket next() {
     Ticket oldest = waiting.first();
-    Ticket newest = waiting.last();
+    Ticket newest = independent.isEmpty() ? oldest : independent.last();
     // In a single burst, no call has more time left than the oldest.
     if (limit == 1 || newest.sinceMs - oldest.sinceMs < STANDING_MS) return oldest;
     long nowMs = monotonicMs();

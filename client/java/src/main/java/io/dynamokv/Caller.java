@@ -89,7 +89,7 @@ final class Caller {
   <T> T execute(Call<T> call) {
     if (call.skipsQueue) return new Run<>(call).finish();
     CallQueue queue = queues.get(call.kind);
-    CallQueue.Ticket ticket = queue.enter();
+    CallQueue.Ticket ticket = queue.enter(call);
     try {
       if (await(ticket.turn(), monotonicMs() + queueTimeoutMs, QUEUE_CHECK_MS, call.isCanceled))
         return new Run<>(call).finish();

@@ -37,7 +37,7 @@ final class Router {
   private static final int MAX_COUNTED = 1_024;
   /** The application is warned once this many probes and fetches have failed, with no routed call between them. */
   private static final int WARN_AFTER = 3;
-  private static final Pattern KEY_PATH = Pattern.compile("/v1/(?:kv|items)/([^/?]+)/([^/?]+)");
+  static final Pattern KEY_PATH = Pattern.compile("/v1/(?:kv|items)/([^/?]+)/([^/?]+)");
 
   /** A suspended member is being probed, or has failed. The next table makes it unknown again. */
   private enum State { UNKNOWN, SUSPENDED, READY }
