@@ -19,7 +19,7 @@ async def put(client: AsyncDynamoClient, key: str, due: float) -> str:
     try:
         await asyncio.wait_for(client.put_blind("bench", key, VALUE), int(DEADLINE_MS) / 1000 or None)
         succeeded = "true"
-    except (DynamoError, asyncio.TimeoutError):
+    except (DynamoError, TimeoutError):
         succeeded = "false"
     return f"{lag * 1e6:.0f} {(time.monotonic() - due) * 1e6:.0f} {succeeded}"
 

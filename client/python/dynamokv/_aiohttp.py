@@ -1,7 +1,5 @@
 """The runtime for asyncio. Only AsyncDynamoClient imports it, because aiohttp is optional."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import io

@@ -1,7 +1,5 @@
 """Several operations in one request."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

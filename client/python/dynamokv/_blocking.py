@@ -1,10 +1,8 @@
 """The synchronous classes. Each method runs its asynchronous counterpart on a runtime that blocks instead."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, NoReturn, ParamSpec, TypeVar
+from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, TypeVar, Unpack
 
 from ._binding import find_binding
 from ._client import AsyncBucket, AsyncDynamoClient, AsyncItems, AsyncView
@@ -15,9 +13,6 @@ from ._options import ApplyOptions, ClientOptions, PutDocumentOptions, ReadOptio
 from ._runtime import run
 from ._sockets import BlockingRuntime
 from ._watch import AsyncWatch
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 P = ParamSpec("P")
 R = TypeVar("R")

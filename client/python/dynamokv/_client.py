@@ -1,14 +1,12 @@
 """The calls of the client. _blocking.py derives the synchronous classes from these."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn, Unpack
 
 from ._batch import BatchResult, Operation, run_batch
 from ._binding import find_binding
@@ -27,9 +25,6 @@ from ._runtime import CaFile, Runtime
 from ._update import update_value
 from ._value import Value, encode_value
 from ._watch import AsyncWatch, ChangeFeed, ChangePage
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 _OMITTED: Any = object()
 _MAX_PAGE_ITEMS = 1000
@@ -244,7 +239,7 @@ class AsyncDynamoClient(ForeignNames):
         """Fetches the cluster time, by which values expire."""
         result = await self._send(Call("GET", "/v1/time", {}, check_options("time", CallOptions, options)))
         with parsing_response():
-            return datetime.fromisoformat(json.loads(result.body)["time"].replace("Z", "+00:00"))
+            return datetime.fromisoformat(json.loads(result.body)["time"])
 
     async def close(self) -> None:
         """Ends all watches and leases, and closes the connections. Queued and later calls raise `aborted`."""

@@ -1,7 +1,5 @@
 """Estimates cluster time as an offset from the monotonic clock."""
 
-from __future__ import annotations
-
 import math
 import time
 

@@ -1,10 +1,8 @@
 """The handle to a document."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar, Unpack, cast
 
 from ._caller import Call, Caller, Result
 from ._entry import SIBLINGS_FORMAT, parse_read
@@ -13,9 +11,6 @@ from ._names import Key, Name, key_path
 from ._options import ApplyOptions, PutDocumentOptions, ReadOptions, WatchOptions, WriteOptions, check_options, to_query
 from ._value import encode_json
 from ._watch import AsyncWatch
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 T = TypeVar("T")
 

@@ -1,7 +1,5 @@
 """Chooses the endpoint for each attempt, and tells a frozen endpoint from a slow one."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import time

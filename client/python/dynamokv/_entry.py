@@ -1,7 +1,5 @@
 """Entries and siblings, and how responses represent them."""
 
-from __future__ import annotations
-
 import base64
 import builtins
 import json
@@ -221,4 +219,4 @@ def _parse_sibling(fields: Mapping[str, str]) -> Sibling:
 
 
 def parse_time(text: str | None) -> datetime | None:
-    return None if text is None else datetime.fromisoformat(text.replace("Z", "+00:00"))
+    return None if text is None else datetime.fromisoformat(text)

@@ -1,7 +1,5 @@
 """A lease is a value with a TTL, the claim, that is written only with conditions. Its form is the same in Node.js."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

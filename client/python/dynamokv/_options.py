@@ -1,7 +1,5 @@
 """The keyword arguments of each call. README.md describes them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta

@@ -4,8 +4,6 @@ That logic is written once, as coroutines. The runtime for asyncio (_aiohttp.py)
 (_sockets.py) blocks instead, so that `run` can drive them without an event loop.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl
@@ -182,7 +180,7 @@ class Runtime(Protocol):
 
 
 def try_spawn(runtime: Runtime, coroutine: Coroutine[Any, Any, object]) -> bool:
-    """Starts work that a call can do without. Returns False if no thread can start, as in `atexit` on Python 3.12."""
+    """Starts work that a call can do without. Returns False if no thread can start."""
     try:
         runtime.spawn(coroutine)
     except RuntimeError:

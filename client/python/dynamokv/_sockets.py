@@ -1,7 +1,5 @@
 """The runtime for threads: blocking sockets, and the HTTP parser of the standard library."""
 
-from __future__ import annotations
-
 import http.client
 import inspect
 import io

@@ -1,7 +1,5 @@
 """Read-modify-write of a value. `AsyncDynamoClient.update` describes the behavior."""
 
-from __future__ import annotations
-
 import enum
 import itertools
 import re

@@ -1,7 +1,5 @@
 """Converts values to bytes and a content type, and rejects those that would lose information."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """Long polling, for watches and change feeds."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Callable, Sequence
