@@ -43,8 +43,7 @@ const BUILDERS: Readonly<Record<Language, (checkout: string) => Promise<string[]
     const built = join(checkout, ".local/drivers/java-files");
     const classPath = ["-cp", `${OUTPUT}:${built}/classes:${built}/lib/*`];
     await runProgram("javac", [...classPath, "-d", OUTPUT, join(SOURCES, "Caller.java")]);
-    // On one core, the optimizing compiler would still be at work during the measurement.
-    return ["java", "-XX:TieredStopAtLevel=1", "-Xms1g", ...classPath, "Caller"];
+    return ["java", "-Xms1g", ...classPath, "Caller"];
   },
 };
 

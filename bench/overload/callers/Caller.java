@@ -8,10 +8,8 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
-import java.util.concurrent.RejectedExecutionException;
-import java.util.concurrent.SynchronousQueue;
-import java.util.concurrent.ThreadPoolExecutor;
-import java.util.concurrent.TimeUnit;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
@@ -19,45 +17,40 @@ import java.util.stream.Stream;
 /** Puts values through the Java client. bench/overload/callers.ts describes its input and output. */
 public final class Caller {
   private static final Value VALUE = Value.ofBytes(new byte[1024], "application/octet-stream");
-  /** Those of four web servers. A put that finds no free thread fails. */
-  private static final int THREADS = 4 * 200;
 
   private Caller() {}
 
-  public static void main(String[] args) throws IOException, InterruptedException {
-    run(args, args[2] + "warm-", LongStream.range(0, 15_000).map(i -> i * 1_000).toArray());
+  public static void main(String[] args) throws IOException {
+    run(args, args[2] + "warm-", LongStream.range(0, 20_000).map(i -> i * 1_500).toArray());
     System.out.println("ready");
     String line = new String(System.in.readAllBytes(), StandardCharsets.US_ASCII);
     long[] schedule = Arrays.stream(line.split(" ")).mapToLong(Long::parseLong).toArray();
     System.out.println(String.join("\n", run(args, args[2], schedule)));
   }
 
-  private static String[] run(String[] args, String prefix, long[] scheduleUs) throws InterruptedException {
+  private static String[] run(String[] args, String prefix, long[] scheduleUs) {
     DynamoClient.Builder builder = DynamoClient.builder().endpoints(args[0].split(",")).caFile(Path.of(args[1]));
     Duration half = Duration.ofMillis(Long.parseLong(args[3]) / 2);
     if (!half.isZero()) builder.queueTimeout(half).timeout(half);
     List<DynamoClient> clients = Stream.generate(builder::build).limit(4).toList();
-    ThreadPoolExecutor threads = new ThreadPoolExecutor(0, THREADS, 1, TimeUnit.MINUTES, new SynchronousQueue<>());
     String[] results = new String[scheduleUs.length];
-    long startNs = System.nanoTime();
-    for (int n = 0; n < scheduleUs.length; n++) {
-      int i = n;
-      long dueNs = startNs + scheduleUs[i] * 1_000;
-      while (System.nanoTime() < dueNs) LockSupport.parkNanos(dueNs - System.nanoTime());
-      try {
+    try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
+      long startNs = System.nanoTime();
+      for (int n = 0; n < scheduleUs.length; n++) {
+        int i = n;
+        long dueNs = startNs + scheduleUs[i] * 1_000;
+        while (System.nanoTime() < dueNs) LockSupport.parkNanos(dueNs - System.nanoTime());
         threads.execute(() -> results[i] = put(clients.get(i % clients.size()), prefix + i, dueNs));
-      } catch (RejectedExecutionException noThread) {
-        results[i] = sinceUs(dueNs) + " " + sinceUs(dueNs) + " false";
       }
     }
-    threads.shutdown();
-    threads.awaitTermination(1, TimeUnit.MINUTES);
     clients.forEach(DynamoClient::close);
     return results;
   }
 
   private static String put(DynamoClient client, String key, long dueNs) {
     long lagUs = sinceUs(dueNs);
+    // A program that is this far behind its schedule would otherwise need minutes to catch up.
+    if (lagUs > 1_000_000) return lagUs + " " + lagUs + " false";
     boolean succeeded = true;
     try {
       client.put("bench", key, VALUE, Option.context("none"));
