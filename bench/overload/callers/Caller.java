@@ -5,11 +5,12 @@ import io.dynamokv.Value;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
-import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.stream.LongStream;
 import java.util.stream.Stream;
@@ -30,17 +31,21 @@ public final class Caller {
 
   private static String[] run(String[] args, String prefix, long[] scheduleUs) {
     DynamoClient.Builder builder = DynamoClient.builder().endpoints(args[0].split(",")).caFile(Path.of(args[1]));
-    Duration half = Duration.ofMillis(Long.parseLong(args[3]) / 2);
-    if (!half.isZero()) builder.queueTimeout(half).timeout(half);
+    long deadlineNs = Long.parseLong(args[3]) * 1_000_000;
     List<DynamoClient> clients = Stream.generate(builder::build).limit(4).toList();
     String[] results = new String[scheduleUs.length];
-    try (ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
+    try (ScheduledExecutorService timers = Executors.newSingleThreadScheduledExecutor();
+        ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor()) {
       long startNs = System.nanoTime();
       for (int n = 0; n < scheduleUs.length; n++) {
         int i = n;
         long dueNs = startNs + scheduleUs[i] * 1_000;
         while (System.nanoTime() < dueNs) LockSupport.parkNanos(dueNs - System.nanoTime());
-        threads.execute(() -> results[i] = put(clients.get(i % clients.size()), prefix + i, dueNs));
+        threads.execute(() -> {
+          if (deadlineNs > 0)
+            timers.schedule(Thread.currentThread()::interrupt, dueNs + deadlineNs - System.nanoTime(), TimeUnit.NANOSECONDS);
+          results[i] = put(clients.get(i % clients.size()), prefix + i, dueNs);
+        });
       }
     }
     clients.forEach(DynamoClient::close);
