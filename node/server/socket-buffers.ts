@@ -13,7 +13,7 @@ import type { Admission } from "../core/requests/admission.ts";
 /** Less than this is part of what any connection may cost. */
 export const LARGE_RESPONSE_BYTES = 32 * 1024;
 const POLL_MS = 20;
-/** Asking the kernel takes milliseconds, so it happens only this often, unless this share of the budget is in doubt. */
+/** Asking the kernel takes milliseconds, so it happens only this often, unless memory is short or this share is in doubt. */
 const MEASURE = { everyMs: 1_000, budgetShare: 1 / 8 };
 
 export interface Recipient {
@@ -35,7 +35,7 @@ interface Unread {
 }
 
 interface SocketBuffersDeps<Kind> {
-  readonly admission: Pick<Admission, "openReservation" | "budgetBytes">;
+  readonly admission: Pick<Admission, "openReservation" | "budgetBytes" | "isUnderPressure">;
   /** Called after each measurement, for each client that has yet to read a large response. */
   readonly onUnread: (recipient: Kind, times: Pick<Unread, "writtenMs" | "progressMs">) => void;
 }
@@ -91,10 +91,11 @@ export class SocketBuffers<Kind extends Recipient> {
       let bytes = 0;
       for (const [recipient, unread] of this.#unread) {
         if (unverifiedBytes(recipient, unread) < unread.addedBytes) this.#charge(recipient, unread, 0);
-        bytes += unread.measuredBytes + unread.addedBytes;
+        bytes += unread.addedBytes;
       }
-      const isDue = performance.now() - measuredMs > MEASURE.everyMs;
-      if (!isDue && bytes < MEASURE.budgetShare * this.#deps.admission.budgetBytes) continue;
+      const { isUnderPressure, budgetBytes } = this.#deps.admission;
+      const isDue = isUnderPressure || performance.now() - measuredMs > MEASURE.everyMs;
+      if (!isDue && bytes < MEASURE.budgetShare * budgetBytes) continue;
       measuredMs = performance.now();
       this.#update(await readSendQueues(), measuredMs);
     }
