@@ -32,16 +32,7 @@ interface Options {
   readonly publish?: true;
 }
 
-const PUBLISHED_SCENARIOS = [
-  "http-gets",
-  "tls-gets",
-  "redis-gets",
-  "redis-tls",
-  "go",
-  "node",
-  "etcd-gets",
-  "etcd-puts",
-];
+const PUBLISHED_SCENARIOS = ["http-gets", "tls-gets", "redis-gets", "redis-tls", "go"];
 const CHART = join(BENCH_DIRECTORY, "overload.svg");
 
 const positive = (text: string): number => parseCount(text, { min: 1, max: 10_000_000 });
