@@ -106,10 +106,10 @@ class Router:
         """Returns None if the call should start at the configured endpoints."""
         if (names := KEY_PATH.match(path)) is None:
             return None
+        table = self._table  # Otherwise the route would depend on whether the thread below has finished already.
         if time.monotonic() >= self._refresh_at:
             self._refresh_at = time.monotonic() + _REFRESH_S
             try_spawn(self._runtime, self._refresh())
-        table = self._table
         if table is None or time.monotonic() >= table.expires_at:
             return None
         position = _position(*map(unquote_to_bytes, names.groups()))
