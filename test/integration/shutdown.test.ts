@@ -1,3 +1,4 @@
+import { text } from "node:stream/consumers";
 import { expect } from "chai";
 import { ENV } from "../../common/api/deployment.ts";
 import { CLUSTER_HEADER } from "../../common/api/http.ts";
@@ -12,6 +13,21 @@ describe("cluster: a node that receives SIGTERM", () => {
     await node.spawn({ env: { [ENV.shutdownDelayMs]: "600000" } });
     await eventually(async () => !Number.isNaN(await node.metric("dynamokv_ring_epoch")));
     expect(await node.terminate("SIGTERM")).to.equal(0);
+  });
+
+  it("logs no error for the background work that its shutdown cuts short", async () => {
+    const child = await node.spawn({ stdio: "pipe", settings: { "scrub-interval-ms": "100" } });
+    const logs = Promise.all([text(child.stdout!), text(child.stderr!)]);
+    await node.waitUntilServing();
+    // With this many keys, the scrub takes a step every few milliseconds.
+    for (let batch = 0; batch < 40; batch++)
+      await Promise.all(
+        Array.from({ length: 50 }, (_, i) => node.client.putBlind("b", `${batch}-${i}`, "v")),
+      );
+    expect(await node.terminate("SIGTERM")).to.equal(0);
+    const log = (await logs).join("");
+    expect(log).to.include("shutdown_finished");
+    expect(log.match(/.*"level":"error".*/g)).to.equal(null);
   });
 
   it("serves a routed request only for its own cluster, and only until then", async () => {

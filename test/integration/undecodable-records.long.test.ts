@@ -62,8 +62,9 @@ describe("cluster: records that match their checksum, but cannot be decoded", ()
       expect(found).to.have.length(3);
       expect(found[0]!.action).to.include("`dynamokv quarantine-records --yes`");
     });
-    for (const { logFile } of nodes)
-      expect(readFileSync(logFile, "utf8")).to.include("row_undecodable").and.not.include("check the disk");
+    const lines = nodes.map(({ logFile }) => readFileSync(logFile, "utf8").split("\n"));
+    expect(lines.map((log) => log.some((line) => line.includes("row_undecodable")))).to.not.include(false);
+    expect(lines.flat().filter((line) => line.includes("check the disk"))).to.deep.equal([]);
   });
 
   it("changes nothing without --yes, and with it saves every record and repairs the keys", async () => {
