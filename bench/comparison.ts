@@ -8,6 +8,7 @@ import {
   runLoad,
   type SentRequest,
   STORED_KEYS,
+  throughputOf,
 } from "./generator.ts";
 import { type JitWarmup, warmUpJit } from "./jit.ts";
 import { median } from "./median.ts";
@@ -40,6 +41,8 @@ export interface Plan {
   readonly rounds: number;
   /** The length of a round. */
   readonly seconds: number;
+  /** Whether the latency of a client with one request in flight is measured too. */
+  readonly hasLoneClient?: boolean;
   /** Replaces REQUESTS_IN_FLIGHT. */
   readonly requestsInFlight?: number;
   /** Replaces the size of the workloads' values. */
@@ -77,6 +80,8 @@ export interface Row {
   readonly level: string;
   readonly saturated: Rounds;
   readonly fixedRate: Rounds;
+  /** With one request in flight. Absent unless the plan `hasLoneClient`. */
+  alone?: Rounds;
 }
 
 /** The attempts of each round. They end with a round that stayed disturbed, or that is empty because a step failed. */
@@ -202,6 +207,8 @@ class Run {
     // Code that runs once per batch is rarely called at saturation, so it is compiled only now.
     for (const contender of contenders) await this.#warmUp(contender, openLoop);
     await this.#takeTurns(contenders, "fixedRate", openLoop);
+    if (this.#plan.hasLoneClient === true)
+      await this.#takeTurns(contenders, "alone", { seconds: Math.ceil(seconds / 2), connections: 1 });
     return { workload, rate, rows: contenders.map(({ row }) => row) };
   }
 
@@ -220,16 +227,16 @@ class Run {
   /** A repeat waits for the contender's next turn, because a disturbance often lasts longer than a round. */
   async #takeTurns(
     contenders: readonly Contender[],
-    phase: "saturated" | "fixedRate",
+    phase: "saturated" | "fixedRate" | "alone",
     pace: Partial<Load>,
   ): Promise<void> {
     // After a round that stayed disturbed or failed, more rounds could not give a figure.
-    const isDue = ({ row: { [phase]: rounds } }: Contender): boolean =>
+    const isDue = ({ row: { [phase]: rounds = [] } }: Contender): boolean =>
       needsRepeat(rounds.at(-1) ?? []) ||
       (rounds.length < this.#plan.rounds && Array.isArray(outcomeOf(rounds)));
     for (const order = [...contenders]; order.some(isDue); order.push(order.shift()!))
       for (const contender of order.filter(isDue)) {
-        const rounds = contender.row[phase];
+        const rounds = (contender.row[phase] ??= []);
         const attempt = await this.#orProblem(contender, this.#attempt(contender, pace));
         if (attempt === undefined) rounds.push([]);
         else if (needsRepeat(rounds.at(-1) ?? [])) rounds.at(-1)!.push(attempt);
@@ -246,8 +253,7 @@ class Run {
     const requests = await this.#send(contender, pace);
     const usage = readUsage();
     const outcomes = countOutcomes(requests);
-    const endUs = requests.reduce((end, { dueUs, latencyUs }) => Math.max(end, dueUs + latencyUs), 0);
-    const throughput = Math.round((1e6 * outcomes.succeeded) / endUs);
+    const throughput = throughputOf(requests);
     const [p50Ms, p99Ms] = [percentileMs(requests, 50), percentileMs(requests, 99)];
     const notes = disturbancesOf(usage).map((name) => `, disturbed by ${name}`);
     showProgress(`${label}: ${throughput}/s, p99 ${p99Ms.toFixed(1)} ms${notes.join("")}`);

@@ -70,6 +70,12 @@ export function countOutcomes(requests: readonly SentRequest[]): { succeeded: nu
   return { succeeded, failed: requests.length - succeeded };
 }
 
+/** Successful requests per second, until the last response. */
+export function throughputOf(requests: readonly SentRequest[]): number {
+  const endUs = requests.reduce((end, { dueUs, latencyUs }) => Math.max(end, dueUs + latencyUs), 0);
+  return Math.round((1e6 * countOutcomes(requests).succeeded) / endUs);
+}
+
 /** Does nothing if the generator is up to date. It builds without cgo, so that no C compiler is needed. */
 export async function buildGenerator(): Promise<void> {
   const build = ["go", "build", "-C", join(ROOT, "bench/generator"), "-trimpath", "-buildvcs=false"];

@@ -25,6 +25,7 @@ interface Options {
   readonly commit?: readonly string[];
   readonly workloads: readonly Workload[];
   readonly keys: number;
+  readonly valueBytes?: number;
   readonly warmup: number;
   readonly jitSeconds: number;
   readonly rounds: number;
@@ -39,8 +40,8 @@ const WARMUP_REQUESTS_PER_NODE = 17_000;
 
 const program = new Command("npm run bench --")
   .description(
-    "Runs a DynamoKV cluster and other systems in turns, and reports the capacity of each, and its CPU time " +
-      `and latency at a fixed rate. ${PAGE} describes the method.`,
+    "Runs a DynamoKV cluster and other systems in turns, and reports the capacity of each, its CPU time " +
+      `and latency at a fixed rate, and the latency of a lone client. ${PAGE} describes the method.`,
   )
   .addOption(
     new Option("--peer <name...>", "the databases to compare with")
@@ -50,11 +51,11 @@ const program = new Command("npm run bench --")
   .addOption(
     new Option(
       "--commit <revision...>",
-      "compare the CPU time of these commits and the working tree instead, by default in 40 short rounds " +
-        "of cached-get and overwrite on 5,000 keys",
+      "compare the working tree with these commits instead, and with a --peer only if one is named, by " +
+        "default in 40 short paired rounds of cached-get and overwrite on 5,000 keys",
     )
-      .conflicts(["peer", "seconds", "output"])
-      .implies({ workloads: ["cached-get", "overwrite"], keys: 5_000, rounds: 40 }),
+      .conflicts(["seconds", "output"])
+      .implies({ peer: [], workloads: ["cached-get", "overwrite"], keys: 5_000, rounds: 40 }),
   )
   .addOption(
     new Option("--workloads <name...>", "the workloads to run")
@@ -62,6 +63,7 @@ const program = new Command("npm run bench --")
       .default(["uniform-get", "ycsb-b", "ycsb-a", "overwrite", "conditional-put"]),
   )
   .option("--keys <n>", "keys to store before the first workload", parseCount, 50_000)
+  .option("--value-bytes <n>", "the size of the values, in place of the workloads' own", parseCount)
   .option(
     "--warmup <n>",
     "unmeasured requests per node before a workload of gets; those with writes get a share of it",
@@ -102,7 +104,7 @@ If a step fails, the run continues, lists it in the report, and exits with 1.`,
 async function main(options: Options): Promise<void> {
   if (options.render) return writeGeneratedFiles();
   if (options.publish) assertImageNodeVersion();
-  const { keys, jitSeconds, rounds, seconds } = options;
+  const { keys, valueBytes, jitSeconds, rounds, seconds } = options;
   const starts = await chooseSystems(options);
   const plan: Plan = {
     workloads: WORKLOAD_NAMES.filter((name) => options.workloads.includes(name)),
@@ -111,6 +113,8 @@ async function main(options: Options): Promise<void> {
     jitSeconds,
     rounds,
     seconds,
+    hasLoneClient: true,
+    ...(valueBytes !== undefined && { valueBytes }),
   };
   console.error("building the load generator");
   await buildGenerator();
@@ -132,24 +136,22 @@ async function print(markdown: string): Promise<void> {
   process.stdout.write(await format(markdown, { parser: "markdown" }));
 }
 
-/** The first commit is the baseline for the others. */
+/** The working tree is the first system of a comparison, and the last of a paired one. */
 async function chooseSystems({ peer, commit, publish: isPublished }: Options): Promise<StartSystem[]> {
   const checkout = await prepareCheckout();
   if (isPublished && checkout.version.endsWith("-dirty"))
     throw new Error("--publish requires a clean commit, so that the results name the code that was measured");
   const own = cluster(0, { name: "DynamoKV", checkout });
-  if (commit !== undefined) {
-    const older = [];
-    for (const name of commit)
-      older.push(cluster(1 + older.length, { name, checkout: await prepareCheckout(name) }));
-    return [...older, own];
-  }
   const others = peer.map(
     (name): StartSystem =>
       (directory, interrupted) =>
         startPeer(PEERS[name], directory, interrupted),
   );
-  return [own, ...others];
+  if (commit === undefined) return [own, ...others];
+  const older = [];
+  for (const name of commit)
+    older.push(cluster(1 + older.length, { name, checkout: await prepareCheckout(name) }));
+  return [...older, ...others, own];
 }
 
 /** `index` gives the cluster a directory and ports of its own. */

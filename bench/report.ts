@@ -13,6 +13,12 @@ export const cpuMsOf: Measure = ({ cpuSeconds, succeeded }) => (1_000 * cpuSecon
 
 const labelOf = ({ system, level }: Row): string => `${system}, ${level}`;
 
+const roundsOf = ({ saturated, fixedRate, alone = [] }: Row): Rounds => [
+  ...saturated,
+  ...fixedRate,
+  ...alone,
+];
+
 /** The median, the lowest and the highest value over the rounds, or why there are none. */
 function summarize(rounds: Rounds, measure: Measure): [number, number, number] | string {
   const outcome = outcomeOf(rounds);
@@ -36,6 +42,9 @@ function formatRange(rounds: Rounds, measure: Measure): string {
   const [middle, low, high] = summary.map(formatFigure);
   return `${middle} (${low}–${high})`;
 }
+
+const formatAlone = ({ alone }: Row, percentile: "p50Ms" | "p99Ms"): string =>
+  alone === undefined ? "–" : formatMedian(alone, (attempt) => attempt[percentile]);
 
 /** Disturbed attempts count too, so that a repeat cannot hide a failure. */
 export const failedIn = (rounds: Rounds): number =>
@@ -74,7 +83,7 @@ export function markdownOverview(comparison: Comparison): string {
   ].join("\n");
 }
 
-/** A table of the medians of gets and puts at the fixed rate, with a column per system and level. */
+/** A table of the medians of gets and puts, at the fixed rate and alone, with a column per system and level. */
 export function markdownLatencies(comparison: Comparison): string {
   const measures: [string, Measure][] = [
     ["p50", ({ p50Ms }) => p50Ms],
@@ -82,12 +91,13 @@ export function markdownLatencies(comparison: Comparison): string {
     ["CPU time", cpuMsOf],
   ];
   const results = comparison.results.filter(({ workload }) => workload in LATENCY_WORKLOADS);
-  const lines = results.flatMap(({ workload, rows }) =>
-    measures.map(([name, measure]) => [
+  const lines = results.flatMap(({ workload, rows }) => [
+    ...measures.map(([name, measure]) => [
       `${LATENCY_WORKLOADS[workload]}, ${name}`,
       ...rows.map(({ fixedRate }) => formatMedian(fixedRate, measure)),
     ]),
-  );
+    [`${LATENCY_WORKLOADS[workload]} alone, p50`, ...rows.map((row) => formatAlone(row, "p50Ms"))],
+  ]);
   const table = markdownTable(["Milliseconds", ...results[0]!.rows.map(labelOf)], lines, 1);
   return `${table}\n\n${describeComparison(comparison)}`;
 }
@@ -105,7 +115,9 @@ export function markdownReport(comparison: Comparison): string {
       formatRange(row.fixedRate, cpuMsOf),
       formatRange(row.fixedRate, ({ p50Ms }) => p50Ms),
       formatRange(row.fixedRate, ({ p99Ms }) => p99Ms),
-      formatInteger(failedIn([...row.saturated, ...row.fixedRate])),
+      formatAlone(row, "p50Ms"),
+      formatAlone(row, "p99Ms"),
+      formatInteger(failedIn(roundsOf(row))),
     ]),
   );
   const headings = [
@@ -116,6 +128,8 @@ export function markdownReport(comparison: Comparison): string {
     "CPU, ms",
     "p50, ms",
     "p99, ms",
+    "Alone p50, ms",
+    "Alone p99, ms",
     "Failed",
   ];
   const conditions = listConditions(comparison).map((condition) => `- ${condition}.`);
@@ -143,7 +157,7 @@ function listConditions(comparison: Comparison): string[] {
 }
 
 function describeDisturbances(rows: readonly Row[]): string {
-  const rounds = rows.flatMap(({ saturated, fixedRate }) => [...saturated, ...fixedRate]);
+  const rounds = rows.flatMap(roundsOf);
   const repeated = rounds.filter((attempts) => attempts.length > 1).length;
   const causes = rounds.flat().flatMap(disturbancesOf);
   const reasons = new Intl.ListFormat("en").format(

@@ -116,6 +116,10 @@ func (l *load) closedLoop(send operation, duration time.Duration, requests int64
 	l.onEachConnection(func(i int) {
 		for (requests == 0 || sent.Add(1) <= requests) && (duration == 0 || time.Since(l.start) < duration) {
 			l.record(send, i, time.Now(), 0)
+			// A lone client takes the nodes in turn, or its latency would depend on whether its node is a leader.
+			if l.connections == 1 {
+				i = (i + 1) % len(l.stores)
+			}
 		}
 	})
 }

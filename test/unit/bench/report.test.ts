@@ -39,7 +39,13 @@ const comparisonOf = (own: Rounds, other: Rounds): Comparison => ({
       workload: "put",
       rate: 200,
       rows: [
-        { system: "DynamoKV", level: "pr=2&pw=2", saturated: own, fixedRate: [[attempt(200)]] },
+        {
+          system: "DynamoKV",
+          level: "pr=2&pw=2",
+          saturated: own,
+          fixedRate: [[attempt(200)]],
+          alone: [[attempt(50, { p50Ms: 0.5, failed: 1 })]],
+        },
         { system: "Cassandra", level: "QUORUM", saturated: other, fixedRate: [[]] },
       ],
     },
@@ -51,9 +57,9 @@ describe("benchmark report", () => {
 
   it("takes figures from undisturbed attempts, and failures and repeats from all", () => {
     const report = markdownReport(comparisonOf(own, own));
-    expect(report).to.include("| 1,000 (700–1,500) | 2 | 2 (2–2) | 1 (1–1) | 9 (9–9) | 7 |");
+    expect(report).to.include("| 1,000 (700–1,500) | 2 | 2 (2–2) | 1 (1–1) | 9 (9–9) | 0.5 | 9 | 8 |");
     expect(report).to.include(
-      "Of its 4 rounds, 1 had to be repeated, because stolen time disturbed 1 attempt",
+      "Of its 5 rounds, 1 had to be repeated, because stolen time disturbed 1 attempt",
     );
   });
 
