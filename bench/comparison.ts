@@ -78,8 +78,8 @@ export interface WorkloadResult {
 export interface Row {
   readonly system: string;
   readonly level: string;
-  readonly saturated: Rounds;
-  readonly fixedRate: Rounds;
+  saturated: Rounds;
+  fixedRate: Rounds;
   /** With one request in flight. Absent unless the plan `hasLoneClient`. */
   alone?: Rounds;
 }

@@ -71,11 +71,10 @@ export async function comparePaired(
       // Starting a load generator takes a moment, so no system may always be the first.
       const inTurn = <T>(items: readonly T[]): readonly T[] => (round % 2 === 0 ? items : items.toReversed());
       const run = (system: SystemUnderTest): Promise<Sample> => measure(system, load, interrupted);
-      return inTurn(
-        await (isSimultaneous
-          ? Promise.all(inTurn(systems).map(run))
-          : Array.fromAsync(inTurn(systems), run)),
-      );
+      if (isSimultaneous) return inTurn(await Promise.all(inTurn(systems).map(run)));
+      const samples = [];
+      for (const system of inTurn(systems)) samples.push(await run(system));
+      return inTurn(samples);
     };
     showProgress(`${workload}: warming up`);
     await runRound(CPU_TIME, plan.warmupRequests * systems[0]!.pids.length, 0);
