@@ -41,7 +41,7 @@ export type ViolationKind =
   | "context_covers_too_little"
   /** I12: a response contains bytes that no client wrote or that belong to another key. */
   | "corrupt_value_served"
-  /** A digest in memory is not that of the durable row, or the node knows the row to be lost or corrupt. */
+  /** A digest or actor in memory is not that of the durable row, or the node knows the row to be lost or corrupt. */
   | "cached_digest_wrong"
   /** A read misses a write that N-R+1 owners had when it started. */
   | "read_missed_durable_write"

@@ -152,6 +152,12 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
   return includes(left, right) && includes(right, left);
 }
 
+/** The writer thread takes the odd actor epochs, and the main thread the even ones. */
+const WRITER_EPOCHS = 1;
+export const MAIN_THREAD_EPOCHS = 2;
+/** Far more than the writes that can be on their way to the writer. */
+const SPARE_EPOCHS = 2 ** 20;
+
 /**
  * Allocates the dots of the writes that this node coordinates. An actor is `<actor prefix>#<actor epoch>`:
  *
@@ -166,22 +172,38 @@ export function sameVectorClock(left: VectorClock, right: VectorClock): boolean 
  */
 export class ActorAllocator {
   readonly #generatePrefix: () => string;
+  readonly #firstEpoch: number;
   #actorPrefix: string;
-  #lastActorEpoch = counterOrigin.value;
+  #nextActorEpoch: number;
 
-  /** `generatePrefix` returns a new actor prefix, as 16 hex digits. */
-  constructor(generatePrefix: () => string) {
+  /**
+   * @param generatePrefix returns a new actor prefix, as 16 hex digits
+   * @param firstEpoch it takes every other epoch, so that two threads can share a prefix
+   */
+  constructor(generatePrefix: () => string, firstEpoch: 1 | 2 = WRITER_EPOCHS, prefix = generatePrefix()) {
     this.#generatePrefix = generatePrefix;
-    this.#actorPrefix = generatePrefix();
+    this.#firstEpoch = firstEpoch;
+    this.#actorPrefix = prefix;
+    this.#nextActorEpoch = firstEpoch + counterOrigin.value - (counterOrigin.value % 2);
+  }
+
+  get prefix(): string {
+    return this.#actorPrefix;
   }
 
   /**
    * Must be called after a failed commit. Otherwise: a put gets A:2 and is sent to the peers, but the commit fails. The
    * row still ends at A:1, so the next put gets A:2 too, and a merge takes the two values for one.
    */
-  rotate(): void {
-    this.#actorPrefix = this.#generatePrefix();
-    this.#lastActorEpoch = 0;
+  rotate(prefix = this.#generatePrefix()): void {
+    this.#actorPrefix = prefix;
+    this.#nextActorEpoch = this.#firstEpoch;
+  }
+
+  /** Rotates if the other thread, which has used `actor`, is about to run out of epochs. */
+  rotateBeforeEnd(actor: string): void {
+    const isNearEnd = Number(actor.slice(this.#actorPrefix.length + 1)) > MAX_ACTOR_EPOCH - SPARE_EPOCHS;
+    if (isNearEnd && actor.startsWith(this.#actorPrefix)) this.rotate();
   }
 
   /**
@@ -206,9 +228,9 @@ export class ActorAllocator {
       if (n > 0 && n < MAX_COUNTER && maxCounter(seen, actor) <= n) return { actor, n: n + 1 };
     }
     for (;;) {
-      if (this.#lastActorEpoch === MAX_ACTOR_EPOCH) this.rotate();
-      this.#lastActorEpoch += 1;
-      const actor = `${this.#actorPrefix}#${this.#lastActorEpoch}` as ActorId;
+      if (this.#nextActorEpoch > MAX_ACTOR_EPOCH) this.rotate();
+      const actor = `${this.#actorPrefix}#${this.#nextActorEpoch}` as ActorId;
+      this.#nextActorEpoch += 2;
       // Only a faulty peer can send an actor epoch that was never allocated. Skip it rather than fail.
       if (maxCounter(vectorClock, actor) === 0 && maxCounter(seen, actor) === 0) return { actor, n: 1 };
     }

@@ -1,5 +1,6 @@
-import { fromLatin1, compareBytes } from "../../../node/core/codec/bytes.ts";
+import { equalsLatin1, fromLatin1, compareBytes } from "../../../node/core/codec/bytes.ts";
 import type { CoreEvent } from "../../../node/core/ports/events.ts";
+import type { KnownRow } from "../../../node/core/ports/replica-store.ts";
 import type { RecordCache } from "../../../node/core/storage/cache.ts";
 import type { StoreClient } from "../../../node/core/storage/client.ts";
 import { isPartial } from "../../../node/core/storage/rows.ts";
@@ -7,7 +8,7 @@ import { type SimulatedDisk, toRowKey } from "../../support/virtual/world/simula
 import { decodeValidRecord } from "./valid-record.ts";
 
 /**
- * Checks that a digest in the memory of one process is what a read of its disk would return. A damaged row is exempt
+ * Checks that a digest or a row in the memory of one process is what a read of its disk would return. A damaged row is exempt
  * until the node notices any damage. Clients would rarely show a wrong digest, which needs a second fault to do harm.
  */
 export class CachedDigestChecker {
@@ -19,6 +20,7 @@ export class CachedDigestChecker {
     this.#cache = cache;
     const cachedDigest = cache.cachedDigest.bind(cache);
     const sweep = cache.sweep.bind(cache);
+    const coordinate = store.coordinate.bind(store);
     const verifyRows = store.verifyRows.bind(store);
     // The cache learns only from a sweep's result which expired rows it has removed.
     let sweeps = 0;
@@ -32,6 +34,14 @@ export class CachedDigestChecker {
       const problem = findProblem(digest, rowKey, disk);
       if (problem !== undefined) report(`has a digest in memory for a row that ${problem}`);
       return digest;
+    };
+    store.coordinate = (write, row) => {
+      const rowKey = toRowKey(write.position);
+      if (row !== undefined && sweeps === 0 && !this.unnoticedDamage.has(rowKey)) {
+        const problem = findRowProblem(row, rowKey, disk);
+        if (problem !== undefined) report(`applies a put to a row in memory that ${problem}`);
+      }
+      return coordinate(write, row);
     };
     store.verifyRows = async (query) => {
       const read = await verifyRows(query);
@@ -50,6 +60,15 @@ export class CachedDigestChecker {
       this.#cache.cachedDigest(fromLatin1(rowKey));
     }
   }
+}
+
+function findRowProblem(known: KnownRow, rowKey: string, disk: SimulatedDisk): string | undefined {
+  const row = disk.data.rows.get(rowKey);
+  if (known === "absent") return row && "is absent, although its disk has one";
+  const problem = findProblem(known.digest, rowKey, disk);
+  return (
+    problem ?? (equalsLatin1(known.localActor, row!.localActor) ? undefined : "has another actor on its disk")
+  );
 }
 
 function findProblem(digest: Uint8Array, rowKey: string, { data, hints }: SimulatedDisk): string | undefined {

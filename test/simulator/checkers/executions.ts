@@ -83,7 +83,7 @@ export class ExecutionChecker {
     };
     const [execute, coordinate] = [node.executor.execute.bind(node.executor), store.coordinate.bind(store)];
     node.executor.execute = (request, caller) => track(toWrite(request), () => execute(request, caller));
-    store.coordinate = (write) => {
+    store.coordinate = (write, row) => {
       const { registry } = this.#cluster;
       const { dot, seen } = write;
       // The registry knows the dot of a write that has been forwarded, which was its execution.
@@ -92,7 +92,7 @@ export class ExecutionChecker {
         !registry.dotsOf(registry.writeIdOf(write)).some((each) => sameDot(each.dot, dot))
       )
         this.#onExecution(node, write, readVectorClock(new ByteReader(seen)));
-      return coordinate(write);
+      return coordinate(write, row);
     };
   }
 

@@ -2,8 +2,9 @@ import type { Mutant } from "./mutant.ts";
 
 const cache = "node/core/storage/cache.ts";
 const client = "node/core/storage/client.ts";
+const PUT_MERGER_TESTS = "test/unit/node/core/storage/put-merger.test.ts";
 
-/** Mutants of the digests that a replica keeps in memory, or compares in place of records. */
+/** Mutants of the digests and rows that a replica keeps in memory, or compares in place of records. */
 export const DIGEST_MUTANTS: readonly Mutant[] = [
   {
     name: "digest_of_failed_commit",
@@ -63,6 +64,56 @@ export const DIGEST_MUTANTS: readonly Mutant[] = [
         file: "node/core/storage/writer/apply.ts",
         search: "isCollectable(after, 0) === isCollectable(before, 0)",
         replace: "true",
+      },
+    ],
+  },
+  {
+    name: "put_row_outlives_write",
+    breaks: "the main thread applies a put to a row that another write has changed since it was read",
+    edits: [{ file: cache, search: "    this.#putRows.delete(cacheKey);\n", replace: "" }],
+  },
+  {
+    name: "cached_row_keeps_old_actor",
+    breaks: "a cached row keeps its actor although a put has given the stored row another",
+    script: PUT_MERGER_TESTS,
+    edits: [
+      { file: cache, search: "undefined ? merged.dot.actor :", replace: "undefined ? entry!.localActor :" },
+    ],
+  },
+  {
+    name: "threads_share_epochs",
+    breaks: "the main thread and the writer begin actors with the same epochs",
+    script: PUT_MERGER_TESTS,
+    edits: [
+      {
+        file: "node/core/version/vector-clock.ts",
+        search: "MAIN_THREAD_EPOCHS = 2",
+        replace: "MAIN_THREAD_EPOCHS = 1",
+      },
+    ],
+  },
+  {
+    name: "main_thread_keeps_prefix",
+    breaks: "the main thread continues an actor whose last dot was sent to the peers but not committed",
+    script: PUT_MERGER_TESTS,
+    edits: [
+      {
+        file: "node/core/storage/put-merger.ts",
+        search: "this.#coordinationDeps?.actors.rotate(prefix);",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "refused_dot_continued",
+    breaks:
+      "the writer keeps its actor prefix after refusing a record whose dot the main thread has allocated",
+    script: PUT_MERGER_TESTS,
+    edits: [
+      {
+        file: "node/core/storage/writer/group-commit.ts",
+        search: "else this.#actors.rotate();",
+        replace: "",
       },
     ],
   },

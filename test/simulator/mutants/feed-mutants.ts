@@ -16,8 +16,8 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: groupCommit,
-        search: "command.incoming.rewrite));\n",
-        replace: "command.incoming.rewrite));\n        this.#commandDeps.changeLog.rollback();\n",
+        search: "incoming.rewrite));\n",
+        replace: "incoming.rewrite));\n    this.#commandDeps.changeLog.rollback();\n",
       },
     ],
   },

@@ -22,7 +22,7 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/storage/cache.ts",
-        search: 'if (kind === "ok") this.#onWritten(incoming);',
+        search: "this.#onWritten(incoming);",
         replace: "",
       },
     ],

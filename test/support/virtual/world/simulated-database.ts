@@ -157,11 +157,15 @@ export class SimulatedDatabase implements Database {
     this.#open.rows.set(rowKey, copy);
   }
 
-  swap(baseDigest: Uint8Array, changed: Pick<StoredRow, "position" | "digest" | "record">): boolean {
+  swap(
+    baseDigest: Uint8Array,
+    changed: Pick<StoredRow, "position" | "digest" | "record">,
+    localActor?: Uint8Array,
+  ): boolean {
     const row = this.read(changed.position);
     if (row === undefined || !row.digest.every((byte, i) => byte === baseDigest[i])) return false;
     this.#hooks.onSwap?.({ ...row, ...changed }, row);
-    this.write({ ...row, ...changed });
+    this.write({ ...row, ...changed, localActor: localActor ?? row.localActor });
     return true;
   }
 

@@ -116,7 +116,8 @@ export class SimulatedHost {
     const about = { name: `node-${id.slice(-2)}`, address: `${id}:7080`, clientAddress: `${id}:8080` };
     const endpoint = network.attach(incarnation, { ...about, zone, version: "0.1.0" });
     const rows = this.#rows();
-    const store = new StoreClient({ writer, readers, clock, timers, observer, opened, rows });
+    const merging = { hash: this.#deps.hash, random: random.fork("merger"), writeLimits: this.settings };
+    const store = new StoreClient({ writer, readers, clock, timers, observer, opened, rows, ...merging });
     const node = this.#deps.createNode({
       ...UNMONITORED,
       self: id,

@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { decode, encode } from "../../../../../node/core/codec/codec.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { HintQuery } from "../../../../../node/core/ports/node-store.ts";
@@ -17,7 +18,7 @@ import {
 import { parseActorId } from "../../../../../node/core/version/vector-clock.ts";
 import { initialGcEpochs } from "../repair/recovery/store-points.ts";
 import { PipePair } from "./pipe-pair.ts";
-import { keyNamed, OWNER_A, writeOf } from "../../../../support/virtual/sample-writes.ts";
+import { countingRandom, keyNamed, OWNER_A, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
 const batch = {
   writes: 1,
@@ -38,6 +39,7 @@ const batch = {
   hintsRejected: 0,
   hintBytes: undefined,
   error: undefined,
+  newActorPrefix: undefined,
   at: { storeId: "00000000000000aa", runId: "00000000000000bb", sequence: 7 },
 };
 
@@ -56,6 +58,9 @@ class Harness {
 
   constructor() {
     this.client = new StoreClient({
+      hash: md5Digester,
+      random: countingRandom(1),
+      writeLimits: { maxSiblings: 1_000, maxRecordBytes: 1 << 20 },
       writer: this.writer.main,
       readers: this.readers.map(({ main }) => main),
       clock: { monotonicMs: () => this.nowMs, wallMs: () => 0 },

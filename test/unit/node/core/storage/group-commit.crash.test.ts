@@ -38,7 +38,17 @@ class Process {
       limits,
     });
     const { opened } = this.engine;
-    this.store = new StoreClient({ writer: this.#pipe.main, readers, clock, timers, observer, opened });
+    this.store = new StoreClient({
+      writer: this.#pipe.main,
+      readers,
+      clock,
+      timers,
+      observer,
+      opened,
+      hash: md5Digester,
+      random,
+      writeLimits: limits,
+    });
   }
 
   /**

@@ -10,7 +10,6 @@ import { PipePair } from "./pipe-pair.ts";
 import { countingRandom } from "../../../../support/virtual/sample-writes.ts";
 
 const random = countingRandom(3_000_000);
-const limits = { maxSiblings: 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
 const stoppedClock = { monotonicMs: () => 0, wallMs: () => 0 };
 const nextIteration = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
@@ -23,6 +22,7 @@ export interface StoreHarnessDeps {
   readonly readerHints?: Database;
   readonly changesPerFold?: number;
   readonly clock?: Clock;
+  readonly maxSiblings?: number;
 }
 
 /**
@@ -39,6 +39,7 @@ export class StoreHarness {
   constructor(deps: StoreHarnessDeps) {
     const { data, readerData = data, changesPerFold = 3, clock = stoppedClock } = deps;
     const { hints = new MemoryDatabase(), readerHints = hints } = deps;
+    const limits = { maxSiblings: deps.maxSiblings ?? 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
     const timers = { after: () => () => undefined, soon: (run: () => void) => queueMicrotask(run) };
     const shared = { hash: md5Digester, clock };
     const writerDeps = { data, hints, pipe: this.#writer.worker, random, limits, changesPerFold };
@@ -51,9 +52,11 @@ export class StoreHarness {
     });
     void reader;
     this.store = new StoreClient({
+      ...shared,
+      random,
+      writeLimits: limits,
       writer: this.#writer.main,
       readers: [this.#reader.main],
-      clock,
       timers,
       observer: { event: (event) => void this.events.push(event) },
       opened: this.engine.opened,

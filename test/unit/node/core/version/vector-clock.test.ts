@@ -20,7 +20,7 @@ describe("ActorAllocator", () => {
       n: 1,
     });
     expect(actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen })).to.deep.equal({
-      actor: `${DB}#2`,
+      actor: `${DB}#3`,
       n: 1,
     });
   });
@@ -45,7 +45,7 @@ describe("ActorAllocator", () => {
   it("starts a new epoch if the row's vector clock lacks its local actor", () => {
     const actors = new ActorAllocator(() => DB);
     const localActor = actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen }).actor;
-    expect(actors.nextDot({ localActor, vectorClock: emptyVectorClock, seen }).actor).to.equal(`${DB}#2`);
+    expect(actors.nextDot({ localActor, vectorClock: emptyVectorClock, seen }).actor).to.equal(`${DB}#3`);
   });
 
   it("starts a new epoch if the client has seen a higher counter for the actor than the row has", () => {
@@ -56,23 +56,23 @@ describe("ActorAllocator", () => {
       vectorClock: clockOf(localActor, 3),
       seen: clockOf(localActor, 5),
     });
-    expect(dot).to.deep.equal({ actor: `${DB}#2`, n: 1 });
+    expect(dot).to.deep.equal({ actor: `${DB}#3`, n: 1 });
   });
 
   it("skips its own epochs that a peer claims to have seen, and abandons an actor whose counter has used its 32 bits", () => {
     const actors = new ActorAllocator(() => DB);
     const forged = {
       vector: new Map([[`${DB}#1` as ActorId, 3]]),
-      dotCloud: new Map([[`${DB}#2` as ActorId, [7]]]),
+      dotCloud: new Map([[`${DB}#3` as ActorId, [7]]]),
     };
     expect(actors.nextDot({ localActor: "", vectorClock: forged, seen })).to.deep.equal({
-      actor: `${DB}#3`,
+      actor: `${DB}#5`,
       n: 1,
     });
-    const localActor = `${DB}#3` as ActorId;
+    const localActor = `${DB}#5` as ActorId;
     const exhausted = clockOf(localActor, 2 ** 32 - 1);
     expect(actors.nextDot({ localActor, vectorClock: exhausted, seen })).to.deep.equal({
-      actor: `${DB}#4`,
+      actor: `${DB}#7`,
       n: 1,
     });
   });

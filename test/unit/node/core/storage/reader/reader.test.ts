@@ -82,7 +82,7 @@ describe("ReplicaReader", () => {
     data.injectRow(row);
     const { record, digest } = row;
     expect(sendGets(query("cart"), query("none"), query("cart", "digest")).reads).to.deep.equal([
-      { kind: "found", record, digest, hintFor: [] },
+      { kind: "found", record, digest, hintFor: [], localActor: Buffer.from(row.localActor).toString() },
       { kind: "not_found" },
       { kind: "found", record: undefined, digest, hintFor: [] },
     ]);

@@ -142,9 +142,9 @@ describe("applyCoordinated", () => {
     const record = first.record.slice();
     record[record.length - 3]! ^= 1;
     const overwrite = unwrap(coordinate({ ...first.row!, record }, writeOf("cart", "b")));
-    expect(overwrite.dot).to.deep.equal({ actor: `${DB}#2`, n: 1 });
+    expect(overwrite.dot).to.deep.equal({ actor: `${DB}#3`, n: 1 });
     expect(values(overwrite.record)).to.deep.equal(["b"]);
-    expect(unwrap(coordinate(undefined, writeOf("cart", "c"))).dot.actor).to.equal(`${DB}#3`);
+    expect(unwrap(coordinate(undefined, writeOf("cart", "c"))).dot.actor).to.equal(`${DB}#5`);
   });
 
   it("rejects a write if its position holds another key", () => {
@@ -209,7 +209,7 @@ describe("applyIncoming", () => {
     const rolledBack = incoming(first.row, second.record)!;
     expect(rolledBack.localActor).to.have.length(0);
     expect(unwrap(coordinate(rolledBack, writeOf("cart", "c"))).dot).to.deep.equal({
-      actor: `${DB}#2`,
+      actor: `${DB}#3`,
       n: 1,
     });
   });

@@ -1,0 +1,134 @@
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect } from "chai";
+import { md5Digester } from "../../../../../node/adapters/runtime.ts";
+import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
+import { type Database, DatabaseError } from "../../../../../node/core/ports/database.ts";
+import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
+import { RecordCache } from "../../../../../node/core/storage/cache.ts";
+import { decodeRecord } from "../../../../../node/core/version/codec.ts";
+import type { Dot } from "../../../../../node/core/version/vector-clock.ts";
+import { keyNamed, seenBytes, writeOf } from "../../../../support/virtual/sample-writes.ts";
+import { MemoryDatabase } from "./memory-database.ts";
+import { StoreHarness } from "./store-harness.ts";
+
+describe("a put whose row the main thread has", () => {
+  const key = keyNamed("k");
+  let directory: string;
+  let file: SqliteDatabase;
+  let data: Database;
+  let node: StoreHarness;
+  let cache: RecordCache;
+
+  async function start<T extends Database>(database: T) {
+    data = database;
+    node = new StoreHarness({ data, maxSiblings: 2 });
+    cache = new RecordCache(node.store, 1 << 20);
+    await node.until(cache.coordinate(writeOf("other", "")).durable);
+    return database;
+  }
+  const row = () => data.read(key.position)!;
+  const stored = () => decodeRecord(row().record);
+  const overwrite = (text: string) => {
+    const seen = data.read(key.position) && { seen: seenBytes(stored().vectorClock) };
+    return writeOf("k", text, seen);
+  };
+  const read = (fields = {}) => node.until(cache.read({ ...key, want: "record", ...fields }));
+  const readForPut = () => read({ omitsValues: true });
+  /** Also tells whether the put was merged before the writer had seen it. */
+  async function put(write: CoordinatedWrite) {
+    const { merged, durable } = cache.coordinate(write);
+    const early = await Promise.race([merged, Promise.resolve()]);
+    const [outcome, result] = [await node.until(durable), await merged];
+    if (result.kind !== "ok") throw new Error(result.kind);
+    return { ...result, outcome, isEarly: early !== undefined };
+  }
+  const dotName = ({ dot }: { dot: Dot }) => `${dot.actor}:${dot.n}`;
+
+  beforeEach(async () => {
+    directory = mkdtempSync(join(tmpdir(), "dynamokv-put-merger-"));
+    file = await start(
+      new SqliteDatabase({ path: join(directory, "data.db"), role: "write", cacheBytes: 1 << 20 }),
+    );
+  });
+  afterEach(() => {
+    file.close();
+    rmSync(directory, { recursive: true });
+  });
+
+  it("keeps one actor and stores what it sends, whichever thread merges it", async () => {
+    const results: Awaited<ReturnType<typeof put>>[] = [];
+    for (const [i, prepare] of [readForPut, () => {}, readForPut, read, () => {}].entries()) {
+      await prepare();
+      const result = await put(overwrite(`v${i}`));
+      expect(Buffer.from(row().record)).to.deep.equal(Buffer.from(result.record));
+      results.push(result);
+    }
+    expect(results.map(({ isEarly }) => isEarly)).to.deep.equal([true, false, true, true, false]);
+    expect(results.map(dotName)).to.deep.equal([1, 2, 3, 4, 5].map((n) => `${results[0]!.dot.actor}:${n}`));
+  });
+
+  it("takes a new actor only once after a restart, if its key stays in the cache", async () => {
+    await put(overwrite("before"));
+    await start(data);
+    for (let i = 0; i < 4; i++) {
+      await read();
+      await read();
+      expect((await put(overwrite(`v${i}`))).isEarly).to.equal(true);
+    }
+    expect([...stored().vectorClock.vector.values()]).to.have.members([1, 4]);
+  });
+
+  it("leaves a second put to the writer while it is in flight, and both are kept", async () => {
+    await readForPut();
+    const results = await Promise.all([put(overwrite("a")), put(overwrite("b"))]);
+    expect(results.map(({ isEarly }) => isEarly)).to.deep.equal([true, false]);
+    expect(stored().siblings.map(dotName)).to.have.members(results.map(dotName)).and.have.length(2);
+  });
+
+  it("is refused if it would leave too many siblings, and nothing is stored", async () => {
+    for (const text of ["a", "b"]) await put(writeOf("k", text));
+    await readForPut();
+    const outcome = await node.until(cache.coordinate(writeOf("k", "c")).durable);
+    expect(outcome).to.include({ code: "too_many_siblings" });
+    expect(stored().siblings).to.have.length(2);
+  });
+
+  it("never gets a dot that the writer has used for a row that is gone", async () => {
+    await start(new MemoryDatabase());
+    const dots = [];
+    for (const isRead of [true, true, false, false, true, false]) {
+      if (isRead) await readForPut();
+      dots.push(dotName(await put(overwrite("v"))));
+      await node.until(cache.dropRows([row()]));
+    }
+    expect(new Set(dots).size).to.equal(dots.length);
+  });
+
+  it("does not repeat the dot of a put whose commit has failed", async () => {
+    const memory = await start(new MemoryDatabase());
+    await put(overwrite("a"));
+    await readForPut();
+    memory.failNext = { at: "commit", error: new DatabaseError("io_error", "the disk has failed") };
+    const failed = await put(overwrite("sent to the peers"));
+    await node.until(cache.coordinate(writeOf("other", "")).durable);
+    await readForPut();
+    const next = await put(overwrite("b"));
+    expect([failed.isEarly, failed.outcome.kind, next.isEarly]).to.deep.equal([true, "failed", true]);
+    expect(dotName(next)).to.not.equal(dotName(failed));
+  });
+
+  it("does not repeat the dot of a put that the writer has refused", async () => {
+    const memory = await start(new MemoryDatabase());
+    await put(overwrite("a"));
+    await readForPut();
+    const [intact, write] = [row(), overwrite("sent to the peers")];
+    const record = Uint8Array.from([...intact.record, 0xff]);
+    memory.injectRow({ ...intact, record, digest: md5Digester.md5(record) });
+    const refused = await put(write);
+    memory.injectRow(intact);
+    expect([refused.isEarly, refused.outcome.kind]).to.deep.equal([true, "failed"]);
+    expect(dotName(await put(overwrite("b")))).to.not.equal(dotName(refused));
+  });
+});
