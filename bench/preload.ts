@@ -10,6 +10,7 @@ import { startStorage } from "../node/adapters/sqlite/threads.ts";
 import type { CoordinatedWrite } from "../node/core/ports/replica-store.ts";
 import { positionOf } from "../node/core/ring/ring.ts";
 import { defaultSettings } from "../node/core/settings.ts";
+import { emptyVectorClock } from "../node/core/version/vector-clock.ts";
 import { STORED_KEYS } from "./generator.ts";
 import { BENCH_DIRECTORY } from "./system.ts";
 
@@ -82,7 +83,7 @@ function buildWrite(bucket: Uint8Array, n: number, valueBytes: number): Coordina
     position: positionOf({ bucket, key }, md5Digester),
     bucket,
     key,
-    seen: new Uint8Array(0),
+    seen: emptyVectorClock,
     tombstone: false,
     // A backup would compress equal values to almost nothing.
     value: randomBytes(valueBytes),

@@ -64,7 +64,7 @@ function formatClock(record: KeyRecord): string {
     [Sy, "Sy"],
     [Sz, "Sz"],
   ]);
-  const entries = [...record.vectorClock.vector].map(([actor, n]) => `(${names.get(actor)},${n})`);
+  const entries = record.vectorClock.vector.map(({ actor, n }) => `(${names.get(actor)},${n})`);
   expect(record.vectorClock.dotCloud.size).to.equal(0);
   return `[${entries.sort().join(",")}]`;
 }
@@ -181,7 +181,7 @@ describe("§4.4 versions", () => {
       const at = parseActorId(`${i.toString(16).padStart(16, "0")}#1`);
       record = write(record, { at, n: 1, read: record, content: `through ${i}` });
     }
-    expect(record.vectorClock.vector.size).to.equal(11);
+    expect(record.vectorClock.vector.length).to.equal(11);
     expect(visibleValues(record)).to.deep.equal(["through 11"]);
   });
 

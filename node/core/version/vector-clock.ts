@@ -58,28 +58,56 @@ export function sameDot(left: Dot, right: Dot): boolean {
  * context into a plain vector entry would lose writes (docs/contributing/decisions/0001).
  */
 export interface VectorClock {
-  /** Every counter is at least 1. */
-  readonly vector: ReadonlyMap<ActorId, number>;
+  /**
+   * The last dot of each actor's range, in the order of `compareDots`. A Map would hash every actor of every record that
+   * is decoded, which takes several times as long as the rest of the decoding.
+   */
+  readonly vector: readonly Dot[];
   /** The counters of each actor in ascending order. Lists are never empty. */
   readonly dotCloud: ReadonlyMap<ActorId, readonly number[]>;
 }
 
 const emptyDotCloud: ReadonlyMap<ActorId, readonly number[]> = new Map();
 
-export const emptyVectorClock: VectorClock = { vector: new Map(), dotCloud: emptyDotCloud };
+export const emptyVectorClock: VectorClock = { vector: [], dotCloud: emptyDotCloud };
 
 export function isEmptyVectorClock(vectorClock: VectorClock): boolean {
-  return vectorClock.vector.size === 0 && vectorClock.dotCloud.size === 0;
+  return vectorClock.vector.length === 0 && vectorClock.dotCloud.size === 0;
+}
+
+/** The actor's counter in the vector, or 0 if it has none. */
+export function contiguousCounter({ vector }: Pick<VectorClock, "vector">, actor: ActorId): number {
+  const entry = vector[placeOf(vector, actor)];
+  return entry?.actor === actor ? entry.n : 0;
+}
+
+/** The index at which the vector has the actor, or would have it. */
+function placeOf(vector: readonly Dot[], actor: ActorId): number {
+  let low = 0;
+  for (let high = vector.length; low < high;) {
+    const middle = (low + high) >>> 1;
+    if (vector[middle]!.actor < actor) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+/** The actors of the vector and of the dot cloud. */
+export function actorsOf({ vector, dotCloud }: VectorClock): Set<ActorId> {
+  return new Set([...vector.map(({ actor }) => actor), ...dotCloud.keys()]);
 }
 
 export function covers(vectorClock: VectorClock, dot: Dot): boolean {
-  if (dot.n <= (vectorClock.vector.get(dot.actor) ?? 0)) return true;
+  if (dot.n <= contiguousCounter(vectorClock, dot.actor)) return true;
   return vectorClock.dotCloud.size > 0 && (vectorClock.dotCloud.get(dot.actor)?.includes(dot.n) ?? false);
 }
 
 /** The actor's highest counter in the vector or the dot cloud, or 0 if it has none. */
 export function maxCounter(vectorClock: VectorClock, actor: ActorId): number {
-  return vectorClock.dotCloud.get(actor)?.at(-1) ?? vectorClock.vector.get(actor) ?? 0;
+  return (
+    (vectorClock.dotCloud.size > 0 && vectorClock.dotCloud.get(actor)?.at(-1)) ||
+    contiguousCounter(vectorClock, actor)
+  );
 }
 
 /**
@@ -87,17 +115,19 @@ export function maxCounter(vectorClock: VectorClock, actor: ActorId): number {
  * If the second client's context also covered A:1, its next put would replace a value that it has never seen.
  */
 export function withDot(vectorClock: VectorClock, dot: Dot): VectorClock {
-  const next = (vectorClock.vector.get(dot.actor) ?? 0) + 1;
-  if (dot.n === next && !vectorClock.dotCloud.has(dot.actor)) {
-    return { vector: new Map(vectorClock.vector).set(dot.actor, dot.n), dotCloud: vectorClock.dotCloud };
-  }
-  return join(vectorClock, { vector: emptyVectorClock.vector, dotCloud: new Map([[dot.actor, [dot.n]]]) });
+  const { vector, dotCloud } = vectorClock;
+  if (
+    dot.n === contiguousCounter(vectorClock, dot.actor) + 1 &&
+    (dotCloud.size === 0 || !dotCloud.has(dot.actor))
+  )
+    return { vector: vector.toSpliced(placeOf(vector, dot.actor), dot.n === 1 ? 0 : 1, dot), dotCloud };
+  return join(vectorClock, { vector: [], dotCloud: new Map([[dot.actor, [dot.n]]]) });
 }
 
 /** Keeps only the dots of these actors. */
 export function onlyActors({ vector, dotCloud }: VectorClock, actors: ReadonlySet<ActorId>): VectorClock {
   return {
-    vector: new Map([...vector].filter(([actor]) => actors.has(actor))),
+    vector: vector.filter(({ actor }) => actors.has(actor)),
     dotCloud: new Map([...dotCloud].filter(([actor]) => actors.has(actor))),
   };
 }
@@ -106,10 +136,9 @@ export function onlyActors({ vector, dotCloud }: VectorClock, actors: ReadonlySe
 export function join(left: VectorClock, right: VectorClock): VectorClock {
   if (includes(left, right)) return left;
   if (includes(right, left)) return right;
-  const vector = new Map(left.vector);
-  for (const [actor, n] of right.vector) {
-    if (n > (vector.get(actor) ?? 0)) vector.set(actor, n);
-  }
+  const vector = [...left.vector, ...right.vector]
+    .sort(compareDots)
+    .filter(({ actor }, i, all) => all[i + 1]?.actor !== actor);
   if (left.dotCloud.size === 0 && right.dotCloud.size === 0) return { vector, dotCloud: emptyDotCloud };
   const dotCloud = new Map<ActorId, readonly number[]>();
   for (const actor of new Set([...left.dotCloud.keys(), ...right.dotCloud.keys()])) {
@@ -123,14 +152,15 @@ export function join(left: VectorClock, right: VectorClock): VectorClock {
 }
 
 /** Moves the counters that have become contiguous into the vector, and returns the rest. */
-function compact(vector: Map<ActorId, number>, actor: ActorId, counters: number[]): number[] {
-  let top = vector.get(actor) ?? 0;
+function compact(vector: Dot[], actor: ActorId, counters: number[]): number[] {
+  const before = contiguousCounter({ vector }, actor);
+  let top = before;
   const rest: number[] = [];
   for (const n of [...new Set(counters)].sort((a, b) => a - b)) {
     if (n === top + 1) top = n;
     else if (n > top) rest.push(n);
   }
-  if (top > 0) vector.set(actor, top);
+  if (top > before) vector.splice(placeOf(vector, actor), before === 0 ? 0 : 1, { actor, n: top });
   return rest;
 }
 
@@ -140,7 +170,11 @@ function compact(vector: Map<ActorId, number>, actor: ActorId, counters: number[
  */
 export function includes(outer: VectorClock, inner: VectorClock): boolean {
   if (outer === inner) return true;
-  for (const [actor, n] of inner.vector) if ((outer.vector.get(actor) ?? 0) < n) return false;
+  let at = 0;
+  for (const { actor, n } of inner.vector) {
+    while (at < outer.vector.length && outer.vector[at]!.actor !== actor) at++;
+    if (at === outer.vector.length || outer.vector[at++]!.n < n) return false;
+  }
   if (inner.dotCloud.size === 0) return true;
   for (const [actor, counters] of inner.dotCloud) {
     for (const n of counters) if (!covers(outer, { actor, n })) return false;

@@ -5,8 +5,6 @@ import type { NodeId } from "../../../node/core/node-id.ts";
 import type { DynamoNode, NodePorts } from "../../../node/core/node.ts";
 import type { Request } from "../../../node/core/requests/operations.ts";
 import { decodeEnvelope, decodeRequest, KIND } from "../../../node/core/rpc/messages.ts";
-import { ByteReader } from "../../../node/core/codec/bytes.ts";
-import { readVectorClock } from "../../../node/core/version/codec.ts";
 import { kindOf } from "../../../node/core/version/kind.ts";
 import { compareRanks, NO_RANK } from "../../../node/core/version/rank.ts";
 import type { NewValue } from "../../../node/core/version/record.ts";
@@ -91,7 +89,7 @@ export class ExecutionChecker {
         dot === undefined ||
         !registry.dotsOf(registry.writeIdOf(write)).some((each) => sameDot(each.dot, dot))
       )
-        this.#onExecution(node, write, readVectorClock(new ByteReader(seen)));
+        this.#onExecution(node, write, seen);
       return coordinate(write, row);
     };
   }

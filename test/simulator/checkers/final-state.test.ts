@@ -2,12 +2,7 @@ import { expect } from "chai";
 import { NO_EXPIRY } from "../../../node/core/version/lifetime.ts";
 import { NO_RANK } from "../../../node/core/version/rank.ts";
 import type { KeyRecord, Sibling } from "../../../node/core/version/record.ts";
-import {
-  type ActorId,
-  type VectorClock,
-  type Dot,
-  parseActorId,
-} from "../../../node/core/version/vector-clock.ts";
+import { type VectorClock, type Dot, parseActorId } from "../../../node/core/version/vector-clock.ts";
 import type { KnownDot } from "../workload/dot-registry.ts";
 import type { WriteOperation } from "../workload/history.ts";
 import { findLostWrites, findResurrectedWrites } from "./final-state.ts";
@@ -15,7 +10,7 @@ import { findLostWrites, findResurrectedWrites } from "./final-state.ts";
 const ACTOR = parseActorId("00000000000000aa#1");
 const dot = (n: number): Dot => ({ actor: ACTOR, n });
 const upTo = (n: number): VectorClock => ({
-  vector: new Map<ActorId, number>(n > 0 ? [[ACTOR, n]] : []),
+  vector: n > 0 ? [{ actor: ACTOR, n }] : [],
   dotCloud: new Map(),
 });
 
@@ -111,7 +106,7 @@ describe("simulator: final state checkers", () => {
   });
 
   it("report a value that survives a write that had observed it transitively", () => {
-    const onlySecond: VectorClock = { vector: new Map(), dotCloud: new Map([[ACTOR, [2]]]) };
+    const onlySecond: VectorClock = { vector: [], dotCloud: new Map([[ACTOR, [2]]]) };
     const writes = [
       write(1),
       write(2, { observedIds: ["w1"], sentContext: upTo(1), status: "unknown" }),

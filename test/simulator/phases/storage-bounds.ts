@@ -1,5 +1,6 @@
 import type { WriteResult } from "../../../node/core/coordinator/types.ts";
 import type { DynamoNode } from "../../../node/core/node.ts";
+import { actorsOf } from "../../../node/core/version/vector-clock.ts";
 import { decodeContextClock } from "../checkers/contexts.ts";
 import type { Cluster } from "../cluster.ts";
 import { bucketAndKey, LATEST_PREFIX } from "../workload/bucket.ts";
@@ -34,8 +35,7 @@ async function forwardPuts(cluster: Cluster): Promise<void> {
       return execute(node, { op: "put", ...request, value, contentType: "", context: miss.context });
     });
     if (result?.kind !== "written") return;
-    const { vector, dotCloud } = decodeContextClock(result.context);
-    for (const actor of [...vector.keys(), ...dotCloud.keys()]) actors.add(actor);
+    for (const actor of actorsOf(decodeContextClock(result.context))) actors.add(actor);
   }
   // An owner that lags behind can cost an actor now and then.
   if (actors.size === PUTS)

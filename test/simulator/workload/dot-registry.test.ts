@@ -10,7 +10,7 @@ import { decodeValue, encodeValue } from "./written-value.ts";
 
 const utf8 = new TextEncoder();
 const actor = parseActorId("00000000000000aa#1");
-const emptyClock = { vector: new Map(), dotCloud: new Map() };
+const emptyClock = { vector: [], dotCloud: new Map() };
 
 function createRecord(requestId: string): KeyRecord {
   const empty = emptyRecord({ bucket: utf8.encode("b"), key: utf8.encode("k") });
@@ -49,7 +49,7 @@ describe("simulator: dot registry", () => {
     );
     registry.onRequest("0000000000000001", "w1");
     registry.onStore(createRecord("w1"));
-    const vectorClock = { vector: new Map([[actor, 2]]), dotCloud: new Map([[actor, [5]]]) };
+    const vectorClock = { vector: [{ actor, n: 2 }], dotCloud: new Map([[actor, [5]]]) };
     expect(registry.findUnallocated("k", vectorClock)).to.deep.equal([`${actor}:2`, `${actor}:5`]);
     expect(registry.covered("k", vectorClock).map(({ writeId }) => writeId)).to.deep.equal(["w1"]);
   });

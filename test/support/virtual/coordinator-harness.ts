@@ -426,7 +426,7 @@ export function replicaRead(
     expiry,
   };
   const { record } = writeToEmptyDisk(
-    { ...write, requestHash: requestHashOf(text), seen: new Uint8Array(0), hintFor: [] },
+    { ...write, requestHash: requestHashOf(text), seen: emptyVectorClock, hintFor: [] },
     actor,
   );
   return {

@@ -147,7 +147,7 @@ export class KeyClient {
   clockEntries(): number {
     const clocks = this.stored().map(({ vectorClock }) => vectorClock);
     return Math.max(
-      ...clocks.map(({ vector, dotCloud }) => vector.size + [...dotCloud.values()].flat().length),
+      ...clocks.map(({ vector, dotCloud }) => vector.length + [...dotCloud.values()].flat().length),
     );
   }
 

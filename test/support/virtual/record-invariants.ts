@@ -8,7 +8,13 @@ import {
   recordHook,
   type Sibling,
 } from "../../../node/core/version/record.ts";
-import { compareDots, covers, type Dot, type VectorClock } from "../../../node/core/version/vector-clock.ts";
+import {
+  compareDots,
+  covers,
+  type Dot,
+  type VectorClock,
+  contiguousCounter,
+} from "../../../node/core/version/vector-clock.ts";
 
 /** I16: checks every record that this thread builds or merges, until the returned function is called. */
 export function checkRecords(report: (problem: string) => void): () => void {
@@ -122,9 +128,9 @@ function checkCell(cell: Cell, vectorClock: VectorClock): string | undefined {
 
 /** See `VectorClock`. */
 function isCanonical({ vector, dotCloud }: VectorClock): boolean {
-  for (const n of vector.values()) if (!(n >= 1)) return false;
+  if (!vector.every(({ actor, n }, i) => n >= 1 && (i === 0 || vector[i - 1]!.actor < actor))) return false;
   for (const [actor, counters] of dotCloud)
-    if (!(counters[0]! > (vector.get(actor) ?? 0) + 1) || !isAscending(counters, (a, b) => a - b))
+    if (!(counters[0]! > contiguousCounter({ vector }, actor) + 1) || !isAscending(counters, (a, b) => a - b))
       return false;
   return true;
 }

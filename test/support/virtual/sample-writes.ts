@@ -1,12 +1,15 @@
 import { md5Digester } from "../../../node/adapters/runtime.ts";
-import { ByteWriter } from "../../../node/core/codec/bytes.ts";
 import type { NodeId } from "../../../node/core/node-id.ts";
 import type { CoordinatedWrite } from "../../../node/core/ports/replica-store.ts";
 import type { Random } from "../../../node/core/ports/runtime.ts";
 import { positionOf } from "../../../node/core/ring/ring.ts";
-import { writeVectorClock } from "../../../node/core/version/codec.ts";
 import { hashRequest } from "../../../node/core/version/request-log.ts";
-import type { VectorClock, Dot } from "../../../node/core/version/vector-clock.ts";
+import {
+  type VectorClock,
+  type Dot,
+  compareDots,
+  emptyVectorClock,
+} from "../../../node/core/version/vector-clock.ts";
 
 const utf8 = new TextEncoder();
 
@@ -33,7 +36,7 @@ export function writeOf(
   requests += 1;
   return {
     ...keyNamed(name),
-    seen: new Uint8Array(0),
+    seen: emptyVectorClock,
     tombstone: false,
     value: utf8.encode(text),
     contentType: "text/plain",
@@ -44,15 +47,8 @@ export function writeOf(
   };
 }
 
-export function seenBytes(vectorClock: VectorClock): Uint8Array {
-  const writer = new ByteWriter();
-  writeVectorClock(writer, vectorClock);
-  return writer.finish();
-}
-
-export function seenDots(...dots: Dot[]): Uint8Array {
-  const vector = new Map(dots.map(({ actor, n }) => [actor, n]));
-  return seenBytes({ vector, dotCloud: new Map() });
+export function seenDots(...dots: Dot[]): VectorClock {
+  return { vector: dots.toSorted(compareDots), dotCloud: new Map() };
 }
 
 /** A `Random` that returns a counter, so that actor prefixes are distinct and predictable. */

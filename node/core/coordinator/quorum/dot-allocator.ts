@@ -92,7 +92,7 @@ export class DotAllocator {
   }
 
   #continueSeen(seen: VectorClock): Dot | undefined {
-    for (const [actor, n] of seen.vector) {
+    for (const { actor, n } of seen.vector) {
       const dot = this.#continue(actor);
       if (dot?.n === n + 1 && !seen.dotCloud.has(actor)) return dot;
     }

@@ -36,7 +36,7 @@ describe("counters that reach 2^32", () => {
   it("give a key with that many forwarded writes a new actor", () => {
     const dots = new DotAllocator(countingRandom());
     const { actor } = dots.next(emptyVectorClock);
-    const nextAfter = (n: number) => dots.next({ ...emptyVectorClock, vector: new Map([[actor, n]]) });
+    const nextAfter = (n: number) => dots.next({ ...emptyVectorClock, vector: [{ actor, n }] });
     dots.take({ actor, n: 2 ** 32 - 2 });
     expect(nextAfter(2 ** 32 - 2)).to.deep.equal({ actor, n: 2 ** 32 - 1 });
     expect(nextAfter(2 ** 32 - 1).actor).to.not.equal(actor);

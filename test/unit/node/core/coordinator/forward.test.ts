@@ -314,7 +314,7 @@ describe("failover", () => {
       const body = sent.request.body;
       if (body.operation !== "write") throw new Error(body.operation);
       expect(body.request.tombstone).to.equal(true);
-      expect(body.request.seen.vector.size).to.be.above(0);
+      expect(body.request.seen.vector.length).to.be.above(0);
     }
   });
 });

@@ -1,8 +1,6 @@
 import { expect } from "chai";
-import { ByteReader } from "../../../../../node/core/codec/bytes.ts";
 import { MemoryBudget } from "../../../../../node/core/memory-budget.ts";
 import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
-import { readVectorClock } from "../../../../../node/core/version/codec.ts";
 import { makeMembers } from "../../../../support/virtual/ring-fixtures.ts";
 import {
   CART,
@@ -26,8 +24,6 @@ function spyOnWrites(harness: CoordinatorHarness): CoordinatedWrite[] {
   return writes;
 }
 
-const seenBy = ({ seen }: CoordinatedWrite) => readVectorClock(new ByteReader(seen));
-
 for (const [kind, name] of [
   ["with siblings", CART],
   ["where the last write wins", SESSION],
@@ -45,7 +41,7 @@ for (const [kind, name] of [
       expect(await result).to.include({ kind: "written" });
       expect(writes).to.have.length(1);
       expect(writes[0]).to.include({ modifiedMs: name === SESSION ? NOW_MS + 71 : NOW_MS });
-      expect(seenBy(writes[0]!).vector.size).to.equal(1);
+      expect(writes[0]!.seen.vector.length).to.equal(1);
     });
 
     it("a put proceeds without the read if R nodes do not respond within a quarter of its timeout", async () => {
@@ -78,7 +74,7 @@ for (const [kind, name] of [
       harness.localRead = async ({ want }) => replicaRead({ name, text: "", tombstone: true }, want);
       void harness.put("new", { timeoutMs: 1_000 }, PLAIN);
       await harness.advance(250);
-      expect(seenBy(writes[0]!).vector.size).to.equal(1);
+      expect(writes[0]!.seen.vector.length).to.equal(1);
     });
 
     it("a put is rejected if the record that it supersedes exceeds the memory budget", async () => {

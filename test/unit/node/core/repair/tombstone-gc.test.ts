@@ -19,7 +19,7 @@ import { join, leave } from "../reconfig/change-fixtures.ts";
 import { applyChange, mustApplyStep } from "../reconfig/step-fixtures.ts";
 import { member, makeMembers, makeRing } from "../../../../support/virtual/ring-fixtures.ts";
 import { requestOf } from "../../../../support/virtual/rpc-fixtures.ts";
-import { keyNamed, OWNER_A, seenBytes, writeOf } from "../../../../support/virtual/sample-writes.ts";
+import { keyNamed, OWNER_A, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
 const keys = Array.from({ length: 12 }, (_, i) => `key-${i}`);
 const INTERVAL_MS = 1_000;
@@ -60,7 +60,7 @@ describe("tombstone GC", () => {
       await first.put(key, "value");
       if (key === "key-0") value = first.record(key)!;
       await first.put(key, "", {
-        seen: seenBytes(decodeRecord(first.record(key)!).vectorClock),
+        seen: decodeRecord(first.record(key)!).vectorClock,
         tombstone: true,
       });
       await first.copyTo(others, key);
@@ -355,7 +355,7 @@ describe("tombstone GC with a backlog", () => {
     const backlog = Array.from({ length: 9 * MAX_GC_BATCH_ROWS }, (_, i) => `key-${i}`);
     await node.put(backlog, "value");
     const deletes = backlog.map((key) => {
-      const seen = seenBytes(decodeRecord(node.record(key)!).vectorClock);
+      const seen = decodeRecord(node.record(key)!).vectorClock;
       return node.store.coordinate(writeOf(key, "", { seen, tombstone: true })).durable;
     });
     await cluster.run(Promise.all(deletes));
@@ -376,7 +376,7 @@ describe("tombstone GC with a backlog", () => {
     const node = cluster.nodes[0]!;
     await node.put("x", "value");
     await node.put("x", "", {
-      seen: seenBytes(decodeRecord(node.record("x")!).vectorClock),
+      seen: decodeRecord(node.record("x")!).vectorClock,
       tombstone: true,
     });
     let throttledSteps = 0;

@@ -1,7 +1,12 @@
 import { readdirSync, readFileSync } from "node:fs";
 import type { Head, StoredDocument } from "../../../../../node/core/version/cells.ts";
 import type { Attempt, KeyRecord, Sibling, UnknownField } from "../../../../../node/core/version/record.ts";
-import { type VectorClock, type Dot, parseActorId } from "../../../../../node/core/version/vector-clock.ts";
+import {
+  type VectorClock,
+  type Dot,
+  parseActorId,
+  compareDots,
+} from "../../../../../node/core/version/vector-clock.ts";
 
 /**
  * Golden files pin the formats. `<name>.bin` holds bytes that a released node may have on disk, and
@@ -96,7 +101,9 @@ export function toRecord(meaning: RecordMeaning): KeyRecord {
 
 export function toVectorClock({ vector, dotCloud }: VectorClockMeaning): VectorClock {
   return {
-    vector: new Map(Object.entries(vector).map(([actor, n]) => [parseActorId(actor), n])),
+    vector: Object.entries(vector)
+      .map(([actor, n]) => ({ actor: parseActorId(actor), n }))
+      .sort(compareDots),
     dotCloud: new Map(Object.entries(dotCloud).map(([actor, counters]) => [parseActorId(actor), counters])),
   };
 }

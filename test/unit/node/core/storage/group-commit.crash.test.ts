@@ -10,7 +10,7 @@ import { emptyFile } from "../../../../support/virtual/world/simulated-disk.ts";
 import { scaled } from "../../../../support/property-defaults.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import { PipePair } from "./pipe-pair.ts";
-import { countingRandom, keyNamed, seenBytes, writeOf } from "../../../../support/virtual/sample-writes.ts";
+import { countingRandom, keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
 
 const random = countingRandom(1_000_000);
 const limits = { maxSiblings: 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
@@ -178,7 +178,7 @@ class Scenario {
     };
     this.writes.push(entry);
     const { merged, durable } = this.#process.store.coordinate(
-      writeOf(name, entry.value, { seen: seenBytes(vectorClock) }),
+      writeOf(name, entry.value, { seen: vectorClock }),
     );
     void merged.then((result) => {
       if (result.kind === "ok") entry.dot = result.dot;

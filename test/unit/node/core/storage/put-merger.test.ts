@@ -9,7 +9,7 @@ import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-st
 import { RecordCache } from "../../../../../node/core/storage/cache.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import type { Dot } from "../../../../../node/core/version/vector-clock.ts";
-import { keyNamed, seenBytes, writeOf } from "../../../../support/virtual/sample-writes.ts";
+import { keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import { StoreHarness } from "./store-harness.ts";
 
@@ -31,7 +31,7 @@ describe("a put whose row the main thread has", () => {
   const row = () => data.read(key.position)!;
   const stored = () => decodeRecord(row().record);
   const overwrite = (text: string) => {
-    const seen = data.read(key.position) && { seen: seenBytes(stored().vectorClock) };
+    const seen = data.read(key.position) && { seen: stored().vectorClock };
     return writeOf("k", text, seen);
   };
   const read = (fields = {}) => node.until(cache.read({ ...key, want: "record", ...fields }));
@@ -77,7 +77,7 @@ describe("a put whose row the main thread has", () => {
       await read();
       expect((await put(overwrite(`v${i}`))).isEarly).to.equal(true);
     }
-    expect([...stored().vectorClock.vector.values()]).to.have.members([1, 4]);
+    expect(stored().vectorClock.vector.map(({ n }) => n)).to.have.members([1, 4]);
   });
 
   it("leaves a second put to the writer while it is in flight, and both are kept", async () => {
@@ -85,6 +85,16 @@ describe("a put whose row the main thread has", () => {
     const results = await Promise.all([put(overwrite("a")), put(overwrite("b"))]);
     expect(results.map(({ isEarly }) => isEarly)).to.deep.equal([true, false]);
     expect(stored().siblings.map(dotName)).to.have.members(results.map(dotName)).and.have.length(2);
+  });
+
+  it("gets its own row if another key has the same hash in the cache", async () => {
+    const [first, second] = ["k31642", "k37176"];
+    await put(writeOf(second, "a"));
+    await node.until(cache.read({ ...keyNamed(first), want: "record", omitsValues: true }));
+    expect(decodeRecord((await put(writeOf(second, "b"))).record).siblings).to.have.length(2);
+    await node.until(cache.read({ ...keyNamed(second), want: "record" }));
+    expect((await node.until(cache.read({ ...keyNamed(first), want: "record" }))).kind).to.equal("not_found");
+    expect(decodeRecord((await put(writeOf(first, "c"))).record).siblings).to.have.length(1);
   });
 
   it("is refused if it would leave too many siblings, and nothing is stored", async () => {

@@ -4,7 +4,7 @@ import { ByteWriter, MalformedBytes } from "../../../../../node/core/codec/bytes
 import { decodeRecord, encodeRecord } from "../../../../../node/core/version/codec.ts";
 import { NO_EXPIRY } from "../../../../../node/core/version/lifetime.ts";
 import { emptyRecord, type KeyRecord, merge, type Sibling } from "../../../../../node/core/version/record.ts";
-import { type ActorId, parseActorId, withDot } from "../../../../../node/core/version/vector-clock.ts";
+import { parseActorId, withDot } from "../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../support/property-defaults.ts";
 import { anyText } from "../codec/any-text.ts";
 import { goldenFiles, type RecordMeaning, toRecord } from "../rpc/golden-files.ts";
@@ -185,10 +185,12 @@ describe("record codec", () => {
   });
 
   it("decodes a record with more actors than the request limits allow one client to create", () => {
-    const vector = new Map<ActorId, number>();
-    for (let i = 0; i < 100_000; i++) vector.set(parseActorId(`${i.toString(16).padStart(16, "0")}#1`), 1);
+    const vector = Array.from({ length: 100_000 }, (_, i) => ({
+      actor: parseActorId(`${i.toString(16).padStart(16, "0")}#1`),
+      n: 1,
+    }));
     const record = { ...emptyRecord(names), vectorClock: { vector, dotCloud: new Map() } };
-    expect(decodeRecord(encodeRecord(record)).vectorClock.vector.size).to.equal(100_000);
+    expect(decodeRecord(encodeRecord(record)).vectorClock.vector.length).to.equal(100_000);
   });
 
   it("rejects counts that exceed the remaining bytes before allocating for them", () => {

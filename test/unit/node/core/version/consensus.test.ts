@@ -24,7 +24,7 @@ function field(counter: number, isCommitted: boolean, retainUntilMs = Infinity):
 
 /** Supersedes the record with a write of a new actor. */
 function write(record: KeyRecord, tombstone: boolean): KeyRecord {
-  const dot = { actor: parseActorId(`00000000000000aa#${record.vectorClock.vector.size + 1}`), n: 1 };
+  const dot = { actor: parseActorId(`00000000000000aa#${record.vectorClock.vector.length + 1}`), n: 1 };
   const value = {
     tombstone,
     value: new Uint8Array(0),
@@ -83,7 +83,7 @@ describe("the field `consensus` of a record", () => {
 
     it("keeps the vector clock from being pruned while it has a proposal", () => {
       let record = EMPTY;
-      while (record.vectorClock.vector.size <= MIN_PRUNED_ENTRIES) record = write(record, false);
+      while (record.vectorClock.vector.length <= MIN_PRUNED_ENTRIES) record = write(record, false);
       expect(toGcCandidate({ ...record, consensus: field(1, true) }, PROPOSED_MS)).to.not.equal(undefined);
       expect(toGcCandidate({ ...record, consensus: field(1, false) }, PROPOSED_MS)).to.equal(undefined);
     });

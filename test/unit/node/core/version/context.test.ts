@@ -4,7 +4,7 @@ import * as fc from "fast-check";
 import { ByteWriter } from "../../../../../node/core/codec/bytes.ts";
 import { isError } from "../../../../../node/core/errors.ts";
 import type { Hash } from "../../../../../node/core/ports/runtime.ts";
-import { encodeVectorClock } from "../../../../../node/core/version/codec.ts";
+import { vectorClockCodec } from "../../../../../node/core/version/codec.ts";
 import {
   MAX_CONTEXT_BYTES,
   type ContextScope,
@@ -24,6 +24,7 @@ import {
   sameVectorClock,
   withDot,
 } from "../../../../../node/core/version/vector-clock.ts";
+import { encode } from "../../../../../node/core/codec/codec.ts";
 import { parseBytes, type DecodedContext, toVectorClock, goldenFiles } from "../rpc/golden-files.ts";
 
 /** A `Hash` that computes MACs with the given [key ID, secret] pairs. The last one is the current key. */
@@ -168,7 +169,7 @@ describe("a context", () => {
   });
 
   it("is rejected if the client has forged its vector clock", () => {
-    const forged = encodeVectorClock({ vector: new Map([[actor, 1_000_000]]), dotCloud: new Map() });
+    const forged = encode(vectorClockCodec, { vector: [{ actor, n: 1_000_000 }], dotCloud: new Map() });
     const header = context.subarray(0, 18);
     expect(expectRejected(new Uint8Array([...header, ...forged])).code).to.equal("context_mismatch");
   });

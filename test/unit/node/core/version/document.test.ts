@@ -450,7 +450,7 @@ describe("documents", () => {
       for (let node = 10; node < 50; node++)
         record = update(record, [set(["x"], node)], { node, nowMs: node * 2 * DAY_MS });
       const pruned = applyGc(record, toGcCandidate(record, 1)!, 1) as KeyRecord;
-      expect(pruned.vectorClock.vector.size).to.equal(2);
+      expect(pruned.vectorClock.vector.length).to.equal(2);
       expect(shown(decodeRecord(encodeRecord(pruned)))).to.equal('{"kept":1,"x":49}');
     });
 

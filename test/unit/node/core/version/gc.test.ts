@@ -79,12 +79,12 @@ describe("GC candidate", () => {
     busy = withWrite(busy, 601);
     const after = applyGc(busy, toGcCandidate(busy, 0)!, 0) as KeyRecord;
     expect(after.siblings).to.deep.equal(busy.siblings);
-    expect([...after.vectorClock.vector.keys()]).to.have.members([actor(600), actor(601)]);
+    expect(after.vectorClock.vector.map((dot) => dot.actor)).to.have.members([actor(600), actor(601)]);
     expect(merge(after, after)).to.deep.equal(after);
     expect(applyGc(withWrite(busy, 700), toGcCandidate(busy, 0)!, 0)).to.equal("keep");
     const behind = {
       ...busy,
-      vectorClock: { vector: new Map([...busy.vectorClock.vector].slice(-2)), dotCloud: new Map() },
+      vectorClock: { vector: busy.vectorClock.vector.slice(-2), dotCloud: new Map() },
     };
     expect(applyGc(behind, toGcCandidate(busy, 0)!, 0)).to.equal("keep");
   });
@@ -116,7 +116,7 @@ describe("GC candidate", () => {
       const busy = withIdleAttempts(addAttempts(both, [replaced]), MIN_PRUNED_ENTRIES);
       const pruned = applyGc(busy, toGcCandidate(busy, 0)!, 0) as KeyRecord;
       expect(pruned.attempts).to.deep.equal([replaced]);
-      expect([...pruned.vectorClock.vector.keys()]).to.include(actor(7));
+      expect(pruned.vectorClock.vector.map((dot) => dot.actor)).to.include(actor(7));
       expect(withoutDuplicates(pruned).map(({ dot }) => dot.actor)).to.deep.equal([actor(2)]);
     });
   });

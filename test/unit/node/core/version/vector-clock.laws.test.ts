@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import * as fc from "fast-check";
 import { ByteReader, ByteWriter, MalformedBytes } from "../../../../../node/core/codec/bytes.ts";
-import { encodeVectorClock, readVectorClock, writeDot } from "../../../../../node/core/version/codec.ts";
+import { readVectorClock, vectorClockCodec, writeDot } from "../../../../../node/core/version/codec.ts";
 import {
   type VectorClock,
   covers,
@@ -14,7 +14,9 @@ import {
   parseActorId,
   sameVectorClock,
   withDot,
+  contiguousCounter,
 } from "../../../../../node/core/version/vector-clock.ts";
+import { encode } from "../../../../../node/core/codec/codec.ts";
 
 const ACTORS = ["00000000000000aa#9", "00000000000000aa#10", "00000000000000bb#1"].map(parseActorId);
 const MAX_N = 8;
@@ -32,7 +34,7 @@ function clockOf(dots: readonly Dot[]): VectorClock {
 
 /** The encoding is canonical, so equal sets of dots have equal bytes. */
 function bytesOf(vectorClock: VectorClock): string {
-  return Buffer.from(encodeVectorClock(vectorClock)).toString("hex");
+  return Buffer.from(encode(vectorClockCodec, vectorClock)).toString("hex");
 }
 
 function coveredDots(vectorClock: VectorClock): Dot[] {
@@ -40,10 +42,10 @@ function coveredDots(vectorClock: VectorClock): Dot[] {
 }
 
 function expectCanonical(vectorClock: VectorClock): void {
-  for (const [actor, n] of vectorClock.vector) expect(n, actor).to.be.greaterThan(0);
+  for (const { actor, n } of vectorClock.vector) expect(n, actor).to.be.greaterThan(0);
   for (const [actor, counters] of vectorClock.dotCloud) {
     expect(counters, actor).to.not.be.empty;
-    expect(counters[0], actor).to.be.greaterThan((vectorClock.vector.get(actor) ?? 0) + 1);
+    expect(counters[0], actor).to.be.greaterThan(contiguousCounter(vectorClock, actor) + 1);
     expect(counters, actor).to.deep.equal([...new Set(counters)].sort((a, b) => a - b));
   }
 }
@@ -131,11 +133,13 @@ describe("VectorClock", () => {
   it("round-trips, with its actors in lexicographic order", async () => {
     await fc.assert(
       fc.property(vectorClocks, (vectorClock) => {
-        const reader = new ByteReader(encodeVectorClock(vectorClock));
+        const reader = new ByteReader(encode(vectorClockCodec, vectorClock));
         const decoded = readVectorClock(reader);
         reader.end();
         expect(bytesOf(decoded)).to.equal(bytesOf(vectorClock));
-        expect([...decoded.vector.keys()]).to.deep.equal([...vectorClock.vector.keys()].sort());
+        expect(decoded.vector.map((dot) => dot.actor)).to.deep.equal(
+          vectorClock.vector.map((dot) => dot.actor).sort(),
+        );
       }),
     );
   });

@@ -1,6 +1,11 @@
 import { expect } from "chai";
 import { InvariantViolation } from "../../../../../node/core/errors.ts";
-import type { VectorClock, Dot } from "../../../../../node/core/version/vector-clock.ts";
+import {
+  type VectorClock,
+  type Dot,
+  compareDots,
+  contiguousCounter,
+} from "../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../support/property-defaults.ts";
 import { fixedIdentity, identityPerStart } from "./schedule-replica.ts";
 import { type Rules, Schedule, productionRules, type Step } from "./schedule.ts";
@@ -35,8 +40,8 @@ const fixedActor: Rules = { ...productionRules, createDotSource: fixedIdentity }
 const oneActorPerStart: Rules = { ...productionRules, createDotSource: identityPerStart };
 
 function raiseEntry(seen: VectorClock, { actor, n }: Dot): VectorClock {
-  const vector = new Map(seen.vector);
-  vector.set(actor, Math.max(n, vector.get(actor) ?? 0));
+  const others = seen.vector.filter((dot) => dot.actor !== actor);
+  const vector = [...others, { actor, n: Math.max(n, contiguousCounter(seen, actor)) }].sort(compareDots);
   return { vector, dotCloud: seen.dotCloud };
 }
 

@@ -9,7 +9,7 @@ const DB = "00000000000000aa";
 const seen = emptyVectorClock;
 
 function clockOf(actor: string, n: number) {
-  return { vector: new Map([[actor as ActorId, n]]), dotCloud: new Map<ActorId, number[]>() };
+  return { vector: [{ actor: actor as ActorId, n }], dotCloud: new Map<ActorId, number[]>() };
 }
 
 describe("ActorAllocator", () => {
@@ -62,7 +62,7 @@ describe("ActorAllocator", () => {
   it("skips its own epochs that a peer claims to have seen, and abandons an actor whose counter has used its 32 bits", () => {
     const actors = new ActorAllocator(() => DB);
     const forged = {
-      vector: new Map([[`${DB}#1` as ActorId, 3]]),
+      vector: [{ actor: `${DB}#1` as ActorId, n: 3 }],
       dotCloud: new Map([[`${DB}#3` as ActorId, [7]]]),
     };
     expect(actors.nextDot({ localActor: "", vectorClock: forged, seen })).to.deep.equal({

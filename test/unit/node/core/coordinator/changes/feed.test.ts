@@ -18,7 +18,7 @@ import {
   type TestNode,
 } from "../../../../../support/virtual/cluster-harness.ts";
 import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
-import { keyNamed, seenBytes } from "../../../../../support/virtual/sample-writes.ts";
+import { keyNamed } from "../../../../../support/virtual/sample-writes.ts";
 import { noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
 import { KeyClient } from "../../../../../support/virtual/key-client.ts";
 
@@ -83,7 +83,7 @@ describe("the change feed", () => {
   /** Replaces the first node's value of "k", and stores the result on these nodes only. */
   async function write(text: string, [first, ...others]: readonly TestNode[]): Promise<void> {
     const before = first!.record("k");
-    await first!.put("k", text, before && { seen: seenBytes(decodeRecord(before).vectorClock) });
+    await first!.put("k", text, before && { seen: decodeRecord(before).vectorClock });
     await first!.copyTo(others, "k");
   }
 

@@ -19,7 +19,7 @@ describe("DotAllocator", () => {
     const dots = new DotAllocator(random);
     let seen = emptyVectorClock;
     for (let i = 0; i < 50; i++) seen = withDot(seen, dots.next(seen));
-    expect([...seen.vector.values()]).to.deep.equal([50]);
+    expect(seen.vector.map(({ n }) => n)).to.deep.equal([50]);
     expect(seen.dotCloud.size).to.equal(0);
   });
 
@@ -62,6 +62,6 @@ describe("DotAllocator", () => {
       if (epoch % 2 ** 17 === 0) seen = withDot(seen, dots.next(seen));
       dots.next(emptyVectorClock);
     }
-    expect(seen.vector.size).to.equal(1);
+    expect(seen.vector.length).to.equal(1);
   }).timeout(20_000);
 });

@@ -2,10 +2,10 @@ import { expect } from "chai";
 import * as fc from "fast-check";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { type KeyRecord, merge } from "../../../../../../node/core/version/record.ts";
+import { emptyVectorClock, type VectorClock } from "../../../../../../node/core/version/vector-clock.ts";
 import { scaled } from "../../../../../support/property-defaults.ts";
 import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
 import type { ClusterHarness, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
-import { seenBytes } from "../../../../../support/virtual/sample-writes.ts";
 import { compareNow, roots, startAntiEntropy, startReplicas } from "./exchange-helpers.ts";
 
 /**
@@ -49,9 +49,9 @@ async function apply(step: Step, text: string, cluster: ClusterHarness): Promise
   }
 }
 
-function readContext(replica: TestNode, name: string): Uint8Array {
+function readContext(replica: TestNode, name: string): VectorClock {
   const record = replica.record(name);
-  return record === undefined ? new Uint8Array(0) : seenBytes(decodeRecord(record).vectorClock);
+  return record === undefined ? emptyVectorClock : decodeRecord(record).vectorClock;
 }
 
 /** Returns the merge of all replicas of each key, in hex. */

@@ -40,7 +40,7 @@ describe("replica diff", () => {
 
   it("detects a superseded sibling even if the vector clocks are equal", () => {
     const actor = parseActorId("00000000000000aa#1");
-    const vectorClock = { vector: new Map([[actor, 2]]), dotCloud: new Map() };
+    const vectorClock = { vector: [{ actor, n: 2 }], dotCloud: new Map() };
     const [one, two] = [1, 2].map((n) => ({ dot: { actor, n }, lifetime: NO_EXPIRY }));
     const [both, later] = [
       { vectorClock, siblings: [one!, two!], consensus: undefined },
@@ -57,7 +57,7 @@ describe("replica diff", () => {
       const lifetime = { expiresAtMs, renewableUntilMs: 99, retainUntilMs: expiresAtMs };
       const siblings = Array.from({ length: counters }, (_, i) => ({ dot: { actor, n: i + 1 }, lifetime }));
       return {
-        vectorClock: { vector: new Map([[actor, counters]]), dotCloud: new Map() },
+        vectorClock: { vector: [{ actor, n: counters }], dotCloud: new Map() },
         siblings,
         consensus: undefined,
       };

@@ -10,7 +10,7 @@ import { decodeRecord } from "../../../../../../node/core/version/codec.ts";
 import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
 import type { TestNode } from "../../../../../support/virtual/cluster-harness.ts";
 import { requestOf } from "../../../../../support/virtual/rpc-fixtures.ts";
-import { keyNamed, seenBytes } from "../../../../../support/virtual/sample-writes.ts";
+import { keyNamed } from "../../../../../support/virtual/sample-writes.ts";
 import { compareNow, roots, startReplicas } from "./exchange-helpers.ts";
 
 const recordsMoved = ({ recordsPulled, recordsPushed }: ExchangeReport): number =>
@@ -70,8 +70,7 @@ describe("an anti-entropy exchange", () => {
     const { cluster, a, b } = await startReplicas(2);
     await a.put(["mine", "theirs"], "old");
     await a.copyTo(b, ["mine", "theirs"]);
-    const readContext = (node: TestNode, name: string) =>
-      seenBytes(decodeRecord(node.record(name)!).vectorClock);
+    const readContext = (node: TestNode, name: string) => decodeRecord(node.record(name)!).vectorClock;
     await a.put("mine", "new", { seen: readContext(a, "mine") });
     await b.put("theirs", "new", { seen: readContext(b, "theirs") });
     const [report] = await compareNow(cluster, a);
@@ -86,7 +85,7 @@ describe("an anti-entropy exchange", () => {
     const { cluster, a, b } = await startReplicas(2);
     await a.put("gone", "value");
     await a.copyTo(b, ["gone"]);
-    const seen = seenBytes(decodeRecord(a.record("gone")!).vectorClock);
+    const seen = decodeRecord(a.record("gone")!).vectorClock;
     await a.put("gone", "", { seen, tombstone: true, contentType: "" });
     const [report] = await compareNow(cluster, b);
     expect(report).to.include({ recordsPulled: 1, recordsPushed: 0 });

@@ -130,7 +130,7 @@ const responses: { readonly [K in RequestKind]: ResponseBodies[K] } = {
       {
         index: 1,
         consensus: undefined,
-        vectorClock: { vector: new Map([[actor, 2]]), dotCloud: new Map([[actor, [4]]]) },
+        vectorClock: { vector: [{ actor, n: 2 }], dotCloud: new Map([[actor, [4]]]) },
         siblings: [
           { dot: { actor, n: 2 }, lifetime: NO_EXPIRY },
           {

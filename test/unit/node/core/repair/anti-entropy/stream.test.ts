@@ -11,7 +11,7 @@ import {
   type TestNode,
 } from "../../../../../support/virtual/cluster-harness.ts";
 import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
-import { seenBytes, writeOf } from "../../../../../support/virtual/sample-writes.ts";
+import { writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { names } from "../rebalance/rebalance-helpers.ts";
 import { roots } from "./exchange-helpers.ts";
 
@@ -145,7 +145,7 @@ describe("the stream of records to an empty node", () => {
     await cluster.advance(1_000);
     a.store.store = store;
     const key = KEYS.find((name) => a.row(name) === undefined)!;
-    await b.put(key, "", { seen: seenBytes(decodeRecord(b.record(key)!).vectorClock), tombstone: true });
+    await b.put(key, "", { seen: decodeRecord(b.record(key)!).vectorClock, tombstone: true });
     await b.copyTo([a, c], key);
     for (const node of cluster.nodes) node.enable("tombstoneGc");
     const isPurged = (): boolean => cluster.nodes.every((node) => node.row(key) === undefined);

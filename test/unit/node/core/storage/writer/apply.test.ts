@@ -29,7 +29,6 @@ import {
   OWNER_A,
   OWNER_B,
   requestHashOf,
-  seenBytes,
   writeOf,
 } from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
@@ -80,7 +79,7 @@ describe("applyCoordinated", () => {
   it("supersedes the siblings that the context covers", () => {
     const coordinate = coordinator();
     const first = unwrap(coordinate(undefined, writeOf("cart", "a")));
-    const seen = seenBytes(decodeRecord(first.record).vectorClock);
+    const seen = decodeRecord(first.record).vectorClock;
     expect(values(unwrap(coordinate(first.row, writeOf("cart", "b", { seen }))).record)).to.deep.equal(["b"]);
   });
 
@@ -101,9 +100,7 @@ describe("applyCoordinated", () => {
       const coordinate = coordinator();
       const write = writeOf("cart", "a", overrides);
       const first = unwrap(coordinate(undefined, write));
-      const next = unwrap(
-        coordinate(first.row, writeOf("cart", "b", { seen: seenBytes(first.after.vectorClock) })),
-      );
+      const next = unwrap(coordinate(first.row, writeOf("cart", "b", { seen: first.after.vectorClock })));
       expect(coordinate(next.row, write)).to.deep.include({
         dot: first.dot,
         row: undefined,
@@ -126,7 +123,7 @@ describe("applyCoordinated", () => {
     for (const text of ["a", "b", "c"]) row = unwrap(coordinate(row, writeOf("cart", text))).row;
     const result = coordinate(row, writeOf("cart", "d"));
     expect(result).to.include({ kind: "failed", code: "too_many_siblings" });
-    const seen = seenBytes(decodeRecord(row!.record).vectorClock);
+    const seen = decodeRecord(row!.record).vectorClock;
     expect(values(unwrap(coordinate(row, writeOf("cart", "d", { seen }))).record)).to.deep.equal(["d"]);
   });
 
@@ -154,12 +151,10 @@ describe("applyCoordinated", () => {
     expect(coordinate(collidingRow, writeOf("cart", "b"))).to.include({ code: "key_collision" });
   });
 
-  it("rejects a position that is not the hash of the bucket and key, and a malformed vector clock", () => {
+  it("rejects a position that is not the hash of the bucket and key", () => {
     const coordinate = coordinator();
     const { position } = keyNamed("other");
     expect(coordinate(undefined, writeOf("cart", "a", { position }))).to.include({ code: "invalid_record" });
-    const seen = new Uint8Array([9, 9, 9]);
-    expect(coordinate(undefined, writeOf("cart", "a", { seen }))).to.include({ code: "invalid_record" });
   });
 
   it("holds a fallback node's hint for the union of the owners", () => {
@@ -291,7 +286,7 @@ function visibleValues(record: KeyRecord): string[] {
 const attempt = recordWith("old", 100, dotOf(1));
 const retry = recordWith("old", 200, dotOf(9), OLD);
 const later = recordWith("new", 300, dotOf(2), { read: attempt });
-const overwrite = writeOf("eve", "new", { seen: seenBytes(attempt.vectorClock) });
+const overwrite = writeOf("eve", "new", { seen: attempt.vectorClock });
 
 /** Starts a new process, stores each record in its own batch, and returns the resulting record. */
 async function storeAll(

@@ -11,14 +11,9 @@ import {
   type TrackingMark,
 } from "../../../../../../node/core/version/gc.ts";
 import { renewRecord } from "../../../../../../node/core/version/record.ts";
+import { emptyVectorClock } from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import {
-  keyNamed,
-  OWNER_A,
-  OWNER_B,
-  seenBytes,
-  writeOf,
-} from "../../../../../support/virtual/sample-writes.ts";
+import { keyNamed, OWNER_A, OWNER_B, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 describe("tombstone GC in the writer", () => {
@@ -34,8 +29,7 @@ describe("tombstone GC in the writer", () => {
 
   async function put(name: string, text: string, withContext = false, overrides = {}): Promise<Uint8Array> {
     const before = data.read(keyNamed(name).position);
-    const context =
-      withContext && before ? seenBytes(decodeRecord(before.record).vectorClock) : new Uint8Array(0);
+    const context = withContext && before ? decodeRecord(before.record).vectorClock : emptyVectorClock;
     harness.store.coordinate(writeOf(name, text, { seen: context, tombstone: text === "", ...overrides }));
     await harness.run();
     return data.read(keyNamed(name).position)?.record ?? new Uint8Array(0);
@@ -192,7 +186,7 @@ describe("tombstone GC in the writer", () => {
       pruned: 1,
     });
     const after = data.read(before.position)!;
-    expect(decodeRecord(after.record).vectorClock.vector.size).to.equal(1);
+    expect(decodeRecord(after.record).vectorClock.vector.length).to.equal(1);
     expect(decodeRecord(after.record).siblings).to.deep.equal(record.siblings);
     expect(after.localActor.length).to.equal(0);
     expect(await harness.until(harness.store.verifyRows({ after: undefined, maxRows: 9 }))).to.deep.include({
@@ -235,7 +229,7 @@ describe("expiry sweep", () => {
   }
 
   function seen(name: string, seenUntilMs = Infinity): Partial<CoordinatedWrite> {
-    return { seen: seenBytes(recordOf(name).vectorClock), seenUntilMs };
+    return { seen: recordOf(name).vectorClock, seenUntilMs };
   }
 
   function recordOf(name: string) {

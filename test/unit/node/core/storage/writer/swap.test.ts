@@ -7,9 +7,14 @@ import type { LogOrigin } from "../../../../../../node/core/ports/change-log.ts"
 import type { CoordinatedWrite, IncomingRecord } from "../../../../../../node/core/ports/replica-store.ts";
 import { RecordCache } from "../../../../../../node/core/storage/cache.ts";
 import { decodeRecord, encodeRecord } from "../../../../../../node/core/version/codec.ts";
-import { parseActorId, withDot } from "../../../../../../node/core/version/vector-clock.ts";
+import {
+  parseActorId,
+  withDot,
+  emptyVectorClock,
+  type VectorClock,
+} from "../../../../../../node/core/version/vector-clock.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { keyNamed, requestHashOf, seenBytes, writeOf } from "../../../../../support/virtual/sample-writes.ts";
+import { keyNamed, requestHashOf, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 describe("a replica that gets a put with the digest of its ancestor", () => {
@@ -19,13 +24,13 @@ describe("a replica that gets a put with the digest of its ancestor", () => {
   let coordinator: StoreHarness;
   let replica: StoreHarness;
   let cache: RecordCache;
-  let seen: Uint8Array;
+  let seen: VectorClock;
 
   async function put(text: string, fields: Partial<CoordinatedWrite> = {}): Promise<IncomingRecord> {
     const write = writeOf("k", text, { seen, requestHash: requestHashOf(text), ...fields });
     const merged = await coordinator.until(coordinator.store.coordinate(write).merged);
     if (merged.kind !== "ok") throw new Error(merged.kind);
-    seen = seenBytes(decodeRecord(merged.record).vectorClock);
+    seen = decodeRecord(merged.record).vectorClock;
     return { position: key.position, hintFor: [], record: merged.record, swap: merged.swap };
   }
   const store = (incoming: IncomingRecord) => replica.until(cache.store(incoming));
@@ -41,7 +46,7 @@ describe("a replica that gets a put with the digest of its ancestor", () => {
     data = new SqliteDatabase({ path: join(directory, "data.db"), role: "write", cacheBytes: 1 << 20 });
     [coordinator, replica] = [new StoreHarness({ data: new MemoryDatabase() }), new StoreHarness({ data })];
     cache = new RecordCache(replica.store, 1 << 20);
-    seen = new Uint8Array(0);
+    seen = emptyVectorClock;
     await store(await put("a"));
   });
   afterEach(() => {

@@ -19,7 +19,7 @@ import {
 import { emptyVectorClock, parseActorId } from "../../../../../../node/core/version/vector-clock.ts";
 import { EMPTY_DOCUMENT, remove, set, update } from "../../version/document-writes.ts";
 import { MemoryDatabase } from "../memory-database.ts";
-import { keyNamed, OWNER_A, seenBytes, writeOf } from "../../../../../support/virtual/sample-writes.ts";
+import { keyNamed, OWNER_A, writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
 
 const PARTITIONS = [0, 1, 2, 3, 4, 5, 6, 7];
@@ -41,7 +41,7 @@ describe("bucket usage in the writer", () => {
   /** Replaces the key's value, or deletes it if `text` is empty. */
   function write(name: string, text: string, overrides: Partial<CoordinatedWrite> = {}): void {
     const before = data.read(keyNamed(name).position);
-    const seen = before ? seenBytes(decodeRecord(before.record).vectorClock) : new Uint8Array(0);
+    const seen = before ? decodeRecord(before.record).vectorClock : emptyVectorClock;
     harness.store.coordinate(writeOf(name, text, { seen, tombstone: text === "", ...overrides }));
   }
 
