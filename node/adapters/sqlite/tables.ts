@@ -376,7 +376,8 @@ export class SqliteRowCounts {
 const CRC_BYTES = 4;
 
 function withCrc(bytes: Uint8Array): Buffer {
-  const stored = Buffer.concat([bytes], bytes.length + CRC_BYTES);
+  const stored = Buffer.allocUnsafe(bytes.length + CRC_BYTES);
+  stored.set(bytes);
   stored.writeUInt32BE(crc32(bytes), bytes.length);
   return stored;
 }

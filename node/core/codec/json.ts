@@ -1,5 +1,5 @@
 import type { Digester } from "../ports/runtime.ts";
-import { decodeUtf8, MalformedBytes, toHex } from "./bytes.ts";
+import { allocate, compareBytes, decodeUtf8, MalformedBytes, toHex } from "./bytes.ts";
 
 /** JSON helpers: bounded parsing of untrusted input, and checksummed documents for storage. */
 
@@ -69,22 +69,26 @@ const utf8 = new TextEncoder();
  * result is still JSON, so that an administrator can read it with ordinary tools.
  */
 export function encodeChecksummedJson(value: object, hash: Digester): Uint8Array {
-  return utf8.encode(wrap(JSON.stringify(value), hash));
+  return wrap(JSON.stringify(value), hash);
 }
 
 /** Returns the content, or undefined if any byte differs from what `encodeChecksummedJson` wrote. */
 export function decodeChecksummedJson(bytes: Uint8Array, hash: Digester): unknown {
   try {
-    const text = decodeUtf8(bytes);
-    const content = text.slice(CONTENT_OFFSET, -1);
-    return text === wrap(content, hash) ? JSON.parse(content) : undefined;
+    const content = decodeUtf8(bytes).slice(CONTENT_OFFSET, -1);
+    return compareBytes(bytes, wrap(content, hash)) === 0 ? JSON.parse(content) : undefined;
   } catch (error) {
     if (error instanceof MalformedBytes || error instanceof SyntaxError) return undefined;
     throw error;
   }
 }
 
-function wrap(content: string, hash: Digester): string {
-  const checksum = toHex(hash.md5(utf8.encode(content)));
-  return `${CHECKSUM_PREFIX}${checksum}${CONTENT_PREFIX}${content}}`;
+/** Every commit calls this for the database's identity, so it encodes in place. */
+function wrap(content: string, hash: Digester): Uint8Array {
+  const bytes = allocate(CONTENT_OFFSET + 3 * content.length + 1);
+  const end = CONTENT_OFFSET + utf8.encodeInto(content, bytes.subarray(CONTENT_OFFSET)).written;
+  const checksum = toHex(hash.md5(bytes.subarray(CONTENT_OFFSET, end)));
+  utf8.encodeInto(`${CHECKSUM_PREFIX}${checksum}${CONTENT_PREFIX}`, bytes);
+  bytes[end] = CLOSE_BRACE;
+  return bytes.subarray(0, end + 1);
 }

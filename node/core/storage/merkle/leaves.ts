@@ -203,9 +203,9 @@ export class LeafChanges {
     for (let i = 0; i < HASH_BYTES; i++) this.#bytes[at + i] = other.#bytes[from + i]!;
   }
 
-  /** Returns a copy. */
+  /** Returns a view, which is valid until the list changes. */
   bytes(): Uint8Array {
-    return new Uint8Array(this.#bytes.subarray(0, this.#length));
+    return this.#bytes.subarray(0, this.#length);
   }
 
   clear(): void {
