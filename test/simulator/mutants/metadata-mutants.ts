@@ -70,7 +70,7 @@ export const METADATA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/codec/json.ts",
-        search: "text === wrap(content, hash) ? JSON.parse(content) : undefined",
+        search: "compareBytes(bytes, wrap(content, hash)) === 0 ? JSON.parse(content) : undefined",
         replace: "JSON.parse(content)",
       },
     ],

@@ -31,8 +31,11 @@ export class Fields {
       const child = path === "" ? name : `${path}.${name}`;
       const values = this.#values.get(child) ?? new Set();
       this.#values.set(child, values);
-      if (summarize(field) !== "") values.add(summarize(field));
-      return this.watch(field, child);
+      // The fixtures describe a version vector as one field, whose values are pairs of an actor and its counter.
+      const isVector = name === "vector" && Array.isArray(field);
+      const summary = summarize(isVector ? field.map((dot: object) => Object.values(dot)) : field);
+      if (summary !== "") values.add(summary);
+      return isVector ? field : this.watch(field, child);
     };
     const has = (target: object, name: string | symbol): boolean =>
       get(target, name) !== undefined || name in target;
