@@ -1,6 +1,7 @@
 import { fromLatin1 } from "../codec/bytes.ts";
 import type { CoordinatedWrite, KnownRow } from "../ports/replica-store.ts";
 import { type Clock, type Digester, generateId, type Random } from "../ports/runtime.ts";
+import { removableAt } from "../version/record.ts";
 import { ActorAllocator, MAIN_THREAD_EPOCHS } from "../version/vector-clock.ts";
 import type { CheckedRow } from "./rows.ts";
 import {
@@ -67,7 +68,12 @@ export class PutMerger {
     const rowBytes = row === "absent" ? 0 : row.record.bytes.length;
     if (write.value.length > MAX_VALUE_BYTES || rowBytes > (write.maxRowBytes ?? Infinity)) return undefined;
     const isLate = this.#deps.clock.monotonicMs() > (write.startDeadlineMs ?? Infinity);
-    return isLate ? deadlineExceeded : applyCoordinated(toCheckedRow(row, write.position), write, deps);
+    if (isLate) return deadlineExceeded;
+    const applied = applyCoordinated(toCheckedRow(row, write.position), write, deps);
+    // The writer does not store a finished record that is due for the sweep, but a hint marker needs its row.
+    return applied.kind === "ok" && removableAt(applied.after) <= this.#expiry.expiredBeforeMs
+      ? undefined
+      : applied;
   }
 }
 

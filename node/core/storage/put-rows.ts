@@ -9,7 +9,7 @@ const ROW_OVERHEAD_BYTES = 2 * 1024;
 
 /**
  * The rows that puts have just read, by the cache's keys, until those puts are applied. Unlike the entries of the read cache,
- * they are not copied, and include absent rows. cache.ts decides what it may contain.
+ * they keep their decoded records, and include absent rows. cache.ts decides what it may contain.
  */
 export class PutRows {
   readonly #rows = new InFlightMap<number, { readonly position: string; readonly row: KnownRow }>();
@@ -41,7 +41,7 @@ export class PutRows {
   }
 }
 
-/** A record keeps the reader's entire message alive. */
+/** A small record keeps its entire slab alive (`allocate` in codec/bytes.ts). */
 function bytesOf(row: KnownRow): number {
   return ROW_OVERHEAD_BYTES + (row === "absent" ? 0 : row.record.bytes.buffer.byteLength);
 }

@@ -195,8 +195,8 @@ const SPARE_EPOCHS = 2 ** 20;
 /**
  * Allocates the dots of the writes that this node coordinates. An actor is `<actor prefix>#<actor epoch>`:
  *
- * - The actor prefix is 64 random bits, regenerated at every process start, after every failed commit, and
- *   when its epochs run out. This node therefore never reuses a dot, even if its disk is lost, restored or rolled
+ * - The actor prefix is 64 random bits, regenerated at every process start, whenever a dot may not have been stored,
+ *   and when its epochs run out. This node therefore never reuses a dot, even if its disk is lost, restored or rolled
  *   back, or if the dot reached other nodes before its commit failed.
  * - A key gets a new actor epoch whenever its row has no record of this process coordinating it. A row that
  *   was lost, deleted or handed off, and then returns from a peer, therefore never continues an old counter.

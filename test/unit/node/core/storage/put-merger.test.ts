@@ -97,6 +97,34 @@ describe("a put whose row the main thread has", () => {
     expect(decodeRecord((await put(writeOf(first, "c"))).record).siblings).to.have.length(1);
   });
 
+  it("is merged at once in a burst too", async () => {
+    const names = Array.from({ length: 128 }, (_, i) => `k${i}`);
+    const putAll = () => Promise.all(names.map((name) => put(writeOf(name, "v".repeat(1_024)))));
+    await putAll();
+    const reads = names.map((name) => cache.read({ ...keyNamed(name), want: "record", omitsValues: true }));
+    await node.until(Promise.all(reads));
+    expect((await putAll()).filter(({ isEarly }) => !isEarly)).to.have.length(0);
+  });
+
+  it("has a row for its hint marker although it has long expired", async () => {
+    await node.until(cache.sweep({ expiredBeforeMs: 1_800_000_000_000, maxRows: 1 }));
+    await readForPut();
+    await put(writeOf("k", "v", { expiry: { expiresAtMs: 1_000, renewableUntilMs: 1_000 } }));
+    expect(data.read(key.position)).to.not.equal(undefined);
+  });
+
+  it("changes nothing if it is late, or its row is larger than expected", async () => {
+    await put(overwrite("a"));
+    const before = row();
+    await readForPut();
+    const late = cache.coordinate({ ...overwrite("b"), startDeadlineMs: -1 });
+    expect(await node.until(late.merged)).to.include({ code: "deadline_exceeded" });
+    await readForPut();
+    const large = cache.coordinate({ ...overwrite("c"), maxRowBytes: 1 });
+    expect(await node.until(large.merged)).to.include({ kind: "large_row" });
+    expect(row()).to.deep.equal(before);
+  });
+
   it("is refused if it would leave too many siblings, and nothing is stored", async () => {
     for (const text of ["a", "b"]) await put(writeOf("k", text));
     await readForPut();

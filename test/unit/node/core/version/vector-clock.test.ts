@@ -25,6 +25,16 @@ describe("ActorAllocator", () => {
     });
   });
 
+  it("takes a new prefix before the other thread runs out of epochs", () => {
+    let prefixes = 0;
+    const actors = new ActorAllocator(() => String(++prefixes).padStart(16, "0"));
+    const first = actors.prefix;
+    actors.rotateBeforeEnd(`${first}#2`);
+    expect(actors.prefix).to.equal(first);
+    for (let i = 0; i < 2; i++) actors.rotateBeforeEnd(`${first}#${2 ** 32 - 1_000}`);
+    expect(actors.prefix).to.equal("0000000000000002");
+  });
+
   it("continues the counter of a row's local actor", () => {
     const actors = new ActorAllocator(() => DB);
     const localActor = actors.nextDot({ localActor: "", vectorClock: emptyVectorClock, seen }).actor;
