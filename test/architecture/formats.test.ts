@@ -88,6 +88,20 @@ describe("formats: the comparison with a description", () => {
     expect(changesTo(pair("a", "b", "flag"))).to.deep.equal(["pair: fields added: flag; removed: none"]);
   });
 
+  it("reports such a field in an entry of a version vector", () => {
+    const clock = (...names: string[]): Format => {
+      const codec: SampleCodec<{ vector: Record<string, number | undefined>[] }> = {
+        decode: (bytes) => ({ vector: [{ actor: bytes[0], n: bytes[1] }] }),
+        encode: ({ vector }) => Uint8Array.from(names.flatMap((name) => vector[0]![name] ?? [])),
+      };
+      return { layout: "handwritten", codec };
+    };
+    const recorded = { clock: describeFormat(clock("actor", "n"), [btoa("12")]) };
+    expect(findChanges({ clock: clock("actor", "n", "flag") }, recorded)).to.deep.equal([
+      "clock: fields added: vector.flag; removed: none",
+    ]);
+  });
+
   it("reports fields that have changed places, although the samples keep their bytes", () => {
     expect(changesTo(pair("b", "a"))).to.deep.equal(["pair: the samples now have other values in a, b"]);
   });

@@ -1,4 +1,5 @@
 import { hash } from "node:crypto";
+import type { Dot } from "../../../node/core/version/vector-clock.ts";
 
 /**
  * Finds the fields of a format by watching its encoder. An encoder must read an optional field to learn that it is
@@ -33,13 +34,21 @@ export class Fields {
       this.#values.set(child, values);
       // The fixtures describe a version vector as one field, whose values are pairs of an actor and its counter.
       const isVector = name === "vector" && Array.isArray(field);
-      const summary = summarize(isVector ? field.map((dot: object) => Object.values(dot)) : field);
+      const summary = summarize(isVector ? field.map(({ actor, n }: Dot) => [actor, n]) : field);
       if (summary !== "") values.add(summary);
-      return isVector ? field : this.watch(field, child);
+      return isVector ? field.map((dot: Dot) => this.#watchEntry(dot, child)) : this.watch(field, child);
     };
     const has = (target: object, name: string | symbol): boolean =>
       get(target, name) !== undefined || name in target;
     return new Proxy({ ...value }, { get, has }) as T;
+  }
+
+  /** Whatever an encoder reads from an entry of a version vector, apart from that pair, is a field of its own. */
+  #watchEntry(dot: Dot, path: string): Dot {
+    const watched = this.watch(dot, path);
+    return new Proxy(watched, {
+      get: (_, name): unknown => Reflect.get(name === "actor" || name === "n" ? dot : watched, name),
+    });
   }
 }
 
