@@ -96,7 +96,9 @@ export function markdownLatencies(comparison: Comparison): string {
       `${LATENCY_WORKLOADS[workload]}, ${name}`,
       ...rows.map(({ fixedRate }) => formatMedian(fixedRate, measure)),
     ]),
-    [`${LATENCY_WORKLOADS[workload]} alone, p50`, ...rows.map((row) => formatAlone(row, "p50Ms"))],
+    ...(rows.some(({ alone }) => alone !== undefined)
+      ? [[`${LATENCY_WORKLOADS[workload]} alone, p50`, ...rows.map((row) => formatAlone(row, "p50Ms"))]]
+      : []),
   ]);
   const table = markdownTable(["Milliseconds", ...results[0]!.rows.map(labelOf)], lines, 1);
   return `${table}\n\n${describeComparison(comparison)}`;
