@@ -42,6 +42,8 @@ export const MIGRATIONS: readonly Migration[] = [
       id INTEGER PRIMARY KEY, key BLOB NOT NULL UNIQUE, block BLOB NOT NULL
     ) STRICT`,
   },
+  // Schema 9 adds the commit log, which an earlier version would ignore.
+  { from: 8, sql: "" },
 ];
 
 /**

@@ -52,13 +52,18 @@ describe("a node whose disk fails", function () {
       .flatMap(({ event, message }) => (event === name ? message : []));
   }
 
-  /** Puts new keys from eight clients, and records those that are acknowledged. */
-  async function putKeys(prefix: string, count: number, bytes: number): Promise<void> {
+  /** Puts new keys from eight clients, and records those that are acknowledged. Only `put` uses the commit log. */
+  async function putKeys(
+    prefix: string,
+    count: number,
+    bytes: number,
+    method: "put" | "putBlind" = "putBlind",
+  ): Promise<void> {
     let next = 0;
     const run = async (): Promise<void> => {
       while (next < count) {
         const [key, value] = [`${prefix}-${next++}`, randomBytes(bytes / 2).toString("hex")];
-        await node.client.putBlind("carts", key, value).then(
+        await node.client[method]("carts", key, value).then(
           () => acknowledged.set(key, value),
           () => undefined,
         );
@@ -164,6 +169,21 @@ describe("a node whose disk fails", function () {
       if (name === "ballast") expect(existsSync(inDataDir(name)), "it reserves nothing").to.equal(false);
       await start();
       expect(await node.roundTrips("apples")).to.equal(true);
+    });
+
+  for (const operation of ["write", "sync"])
+    it(`loses no put if a ${operation} of the commit log fails`, async () => {
+      await start(failing(operation, "data.db-log"));
+      rmSync(path.join(node.directory, operation));
+      await putKeys("before", 50, KIB, "put");
+      writeFileSync(path.join(node.directory, operation), "");
+      await putKeys("during", 16, KIB, "put");
+      expect(logged(operation === "sync" ? "sync_failed" : "commit_failed").join()).to.include(
+        inDataDir("data.db-log"),
+      );
+      await node.terminate("SIGKILL");
+      await start();
+      await expectNothingLost();
     });
 
   it("reports a checkpoint that cannot write, keeps serving, and repeats it", async () => {

@@ -580,6 +580,13 @@ export class Cluster {
       if (image === emptyFile) this.feedCauses.onLogLost();
       else this.feedCauses.record("rolled back");
     };
+    host.disk.data.onLoggedWriteSkipped = () => {
+      if (this.dataLossMs(id) === undefined)
+        this.reportViolation(
+          "logged_write_lost",
+          `${id.slice(-2)} committed without a write of its commit log`,
+        );
+    };
     for (const file of [host.disk.data, host.disk.hints])
       file.onReadFailed = () => this.recordDisruption("read failed", [id]);
     host.disk.data.onSynced = (changes) => {
@@ -608,10 +615,10 @@ export class Cluster {
   #createNode(ports: NodePorts): DynamoNode {
     if (this.isDestroyed(ports.self)) return new DynamoNode(ports);
     const store = ports.store.store.bind(ports.store);
-    ports.store.store = (incoming) => {
+    ports.store.store = (incoming, mayBeLogged) => {
       if (!isLossMarker(incoming))
         this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record, ports.self);
-      return store(incoming);
+      return store(incoming, mayBeLogged);
     };
     // A node that is the only owner of a key purges it without sending a request.
     const purge = ports.store.purge.bind(ports.store);

@@ -12,10 +12,10 @@ import { abortAfterFailedSync } from "../sync.ts";
  */
 
 /**
- * Increment this with any change to the SQL below, or to the bytes or the meaning of anything in the tables, and add a
- * migration to node/migrations.
+ * Increment this with any change to the SQL below, or to the bytes or the meaning of anything in the tables or the
+ * commit log, and add a migration to node/migrations.
  */
-export const SCHEMA_VERSION = 8;
+export const SCHEMA_VERSION = 9;
 /** Earlier schemas have another data model, so no migration starts from them. */
 export const OLDEST_SCHEMA_VERSION = 5;
 
@@ -399,7 +399,7 @@ function isCorruptionCode(code: string): boolean {
 /** A failing disk may still have the last copy of some keys, so no message advises an empty volume. */
 export const FAILING_DISK_ADVICE = "stop the node and copy its data directory to another volume.";
 
-const REMEDIES: Readonly<Record<Exclude<DatabaseErrorCode, "corrupt">, string>> = {
+export const REMEDIES: Readonly<Record<Exclude<DatabaseErrorCode, "corrupt">, string>> = {
   disk_full:
     "Free up space on this volume or expand it. Until then, this node serves reads but rejects writes.",
   io_error: `Check the kernel log for disk errors. If they persist, ${FAILING_DISK_ADVICE}`,

@@ -6,6 +6,7 @@ import { GroupCommit } from "../../core/storage/writer/group-commit.ts";
 import { CryptoRandom, md5Digester, wallClock } from "../runtime.ts";
 import { SHARED, storageFiles } from "./data-dir.ts";
 import { SqliteDatabase } from "./database.ts";
+import { DiskLogFile } from "./log-file.ts";
 import { PortPipe, reportBeyondRepair, serveThread, tryCheckpoint } from "./worker.ts";
 
 /**
@@ -43,10 +44,12 @@ serveThread(() => {
   const options = { role: "write", cacheBytes, maxFileBytes, onBeyondRepair: reportBeyondRepair } as const;
   const data = new SqliteDatabase({ ...options, path: files.data });
   const hints = new SqliteDatabase({ ...options, path: files.hints, isShrinkable: true });
+  const log = new DiskLogFile(files.commitLog);
   const pipe = new PortPipe(port, commitAll);
   const engine = new GroupCommit({
     data,
     hints,
+    log,
     pipe,
     limits,
     hash: md5Digester,
@@ -76,8 +79,10 @@ serveThread(() => {
       // Closing would checkpoint too, but SQLite would discard any error.
       restartData();
       restartHints();
+      tryCheckpoint(files.commitLog, () => engine.eraseLog());
       data.close();
       hints.close();
+      log.close();
     },
   };
 });

@@ -73,6 +73,24 @@ export const DIGEST_MUTANTS: readonly Mutant[] = [
     edits: [{ file: cache, search: "    this.#putRows.delete(cacheKey);\n", replace: "" }],
   },
   {
+    name: "put_row_outlives_purge",
+    breaks: "the main thread applies a put to a row that tombstone GC has purged",
+    script: PUT_MERGER_TESTS,
+    edits: [
+      {
+        file: cache,
+        search: "this.#beginWrite(position));\n    const result = await this.#store.purge(rows);",
+        replace: "toCacheKey(position)).slice(0, 0);\n    const result = await this.#store.purge(rows);",
+      },
+    ],
+  },
+  {
+    name: "put_row_outlives_sweep",
+    breaks: "the main thread applies a put to a row that a sweep has removed",
+    script: PUT_MERGER_TESTS,
+    edits: [{ file: cache, search: "this.#endWrite(this.#beginWrite(position));", replace: ";" }],
+  },
+  {
     name: "cached_row_keeps_old_actor",
     breaks: "a cached row keeps its actor although a put has given the stored row another",
     script: PUT_MERGER_TESTS,

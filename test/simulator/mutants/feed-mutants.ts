@@ -4,6 +4,7 @@ const page = "node/core/coordinator/changes/page.ts";
 const member = "node/core/coordinator/changes/member.ts";
 const log = "node/core/storage/change-log.ts";
 const batch = "node/core/storage/writer/batch.ts";
+const commands = "node/core/storage/writer/commands.ts";
 const groupCommit = "node/core/storage/writer/group-commit.ts";
 const script = "test/unit/node/core/coordinator/changes/feed.test.ts";
 
@@ -40,7 +41,7 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     breaks: "dropping a misplaced row is not logged",
     script,
     edits: [
-      { file: groupCommit, search: "data.recordChanged(position, checked.record, undefined);", replace: ";" },
+      { file: commands, search: "data.recordChanged(position, checked.record, undefined);", replace: ";" },
     ],
   },
   {
@@ -59,7 +60,7 @@ export const FEED_MUTANTS: readonly Mutant[] = [
     name: "restored_log_continues",
     breaks: "a disk that is known to be rolled back keeps its log",
     script,
-    edits: [{ file: groupCommit, search: "deps.changeLog.restart();", replace: ";" }],
+    edits: [{ file: commands, search: "deps.changeLog.restart();", replace: ";" }],
   },
   {
     name: "log_tag_ignored",

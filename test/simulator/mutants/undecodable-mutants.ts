@@ -22,6 +22,6 @@ export const UNDECODABLE_MUTANTS: readonly Mutant[] = [
     name: "undecodable_record_swapped_in",
     breaks: "a replica acknowledges a swap to a record that it cannot decode",
     script: SCRIPT,
-    edits: [{ file: GROUP_COMMIT, search: "(isOwn || isDecodable(record)) && ", replace: "" }],
+    edits: [{ file: GROUP_COMMIT, search: " && isDecodable(record)", replace: "" }],
   },
 ];

@@ -23,7 +23,8 @@ import { maxRank, type Rank } from "../../version/rank.ts";
 
 /**
  * The identity and commit count of data.db, which are part of every acknowledgment. The count is written in
- * the transaction that it counts, so a file with a lower count than was once acknowledged has lost commits.
+ * the transaction that it counts, so a file with a lower count than was once acknowledged has lost commits. The
+ * groups of the commit log are counted too, so that their loss shows in the same way.
  *
  * Invariant: `commitPoint` is durable. A failed commit leaves it unchanged, whatever may have reached the
  * disk.
@@ -96,6 +97,18 @@ export class DataDbIdentity {
     return this.#commitPoint;
   }
 
+  /** The commit point of the next group of the commit log. */
+  get nextCommitPoint(): CommitPoint {
+    const { storeId, runId, sequence } = this.#commitPoint;
+    return { storeId, runId, sequence: sequence + 1 };
+  }
+
+  /** Call this when the commit log has durably added commits. */
+  logged(commits: number): void {
+    const { storeId, runId, sequence } = this.#commitPoint;
+    this.#commitPoint = { storeId, runId, sequence: sequence + commits };
+  }
+
   /** Takes effect when the open transaction commits. */
   update(identity: PersistedIdentity): void {
     this.#pendingIdentity = identity;
@@ -123,7 +136,7 @@ export class DataDbIdentity {
       this.#pendingIdentity ?? this.#identity;
     const isNew = this.#pendingIdentity === undefined ? this.#identity.isNew : undefined;
     const { tracked: hints } = this.#hints;
-    const sequence = this.#identity.sequence + 1;
+    const sequence = this.#commitPoint.sequence + 1;
     const gcEpoch = this.#pendingGcEpoch ?? this.#identity.gcEpoch;
     this.#written = {
       storeId,

@@ -96,8 +96,8 @@ export class SimulatedDatabase implements Database {
     const changes = this.#open;
     invariant(changes !== undefined, "commit without a transaction");
     const startsAtMs = this.#thread.localMs;
-    const durationMs = this.#commitMs();
-    const failure = this.#failureAt(startsAtMs);
+    const durationMs = this.#disk.syncMs(startsAtMs, this.#random);
+    const failure = this.#disk.failureAt(startsAtMs);
     if (changes.rows.size > 0 || changes.tree.size > 0) {
       this.#thread.effect(
         () => {
@@ -280,11 +280,11 @@ export class SimulatedDatabase implements Database {
 
   #find(rowKey: string): StoredRow | undefined {
     const latest = this.#pendingTransactions().findLast(({ rows }) => rows.has(rowKey));
-    return latest === undefined ? this.#file.rows.get(rowKey) : latest.rows.get(rowKey);
+    return latest === undefined ? this.#file.storedRow(rowKey) : latest.rows.get(rowKey);
   }
 
   #view(): Map<string, StoredRow> {
-    const view = new Map(this.#file.rows);
+    const view = new Map(this.#file.storedRows);
     for (const { rows } of this.#pendingTransactions()) applyTo(view, rows);
     return view;
   }
@@ -292,18 +292,6 @@ export class SimulatedDatabase implements Database {
   /** The transactions that this connection sees in addition to the disk, oldest first. */
   #pendingTransactions(): readonly Transaction[] {
     return this.#open === undefined ? this.#unsynced : [...this.#unsynced, this.#open];
-  }
-
-  #commitMs(): number {
-    const slow = this.#thread.localMs < this.#disk.slowUntilMs ? this.#disk.slowness : 1;
-    return this.#random.skewed(0.2, 5) * slow;
-  }
-
-  #failureAt(timeMs: number): DatabaseError | undefined {
-    if (timeMs < this.#disk.fullUntilMs) return new DatabaseError("disk_full", "database or disk is full");
-    if (this.#disk.failingCommits === 0) return undefined;
-    this.#disk.failingCommits -= 1;
-    return new DatabaseError("io_error", "disk I/O error");
   }
 
   #spend(durationMs: number): void {
@@ -345,7 +333,7 @@ export class SimulatedReaderDatabase implements Database {
   read(position: Uint8Array): StoredRow | undefined {
     this.#thread.spend(0.005);
     injectReadFailure(this.#file);
-    return this.#file.rows.get(toRowKey(position));
+    return this.#file.storedRow(toRowKey(position));
   }
 
   /** Leaves every row to `read`, which takes the time and injects the failures. */
@@ -354,7 +342,7 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   positionInRow(position: Uint8Array): Uint8Array | undefined {
-    return this.#file.rows.get(toRowKey(position))?.position;
+    return this.#file.storedRow(toRowKey(position))?.position;
   }
 
   write(): void {
@@ -370,17 +358,19 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   scan(after: Uint8Array | undefined, limit: number): StoredRow[] {
-    return scanRows(this.#file.rows, after, limit);
+    return scanRows(this.#file.storedRows, after, limit);
   }
 
   hintPositions(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
     this.#thread.spend(0.005);
-    return this.#file.hasCorruptIndex ? [] : listPositions(this.#file.rows, owner, after).slice(0, limit);
+    return this.#file.hasCorruptIndex
+      ? []
+      : listPositions(this.#file.storedRows, owner, after).slice(0, limit);
   }
 
   digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[] {
     this.#thread.spend(0.005);
-    return listDigests(this.#file.rows, after, before, limit);
+    return listDigests(this.#file.storedRows, after, before, limit);
   }
 
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
@@ -388,21 +378,21 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   hintsWithRecords(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
-    return listHintsWithRecords(this.#file.rows, after, before).slice(0, limit);
+    return listHintsWithRecords(this.#file.storedRows, after, before).slice(0, limit);
   }
 
   recordBytes(position: Uint8Array): number {
-    return this.#file.rows.get(toRowKey(position))?.record.length ?? 0;
+    return this.#file.storedRow(toRowKey(position))?.record.length ?? 0;
   }
 
   locate(position: Uint8Array): FileRow | undefined {
-    const row = this.#file.rows.get(toRowKey(position));
+    const row = this.#file.storedRow(toRowKey(position));
     return row && toFileRow(row, this.#file);
   }
 
   inFileOrder(afterId: number, limit: number): FileRow[] {
     this.#thread.spend(0.005);
-    return listInFileOrder(this.#file.rows, this.#file)
+    return listInFileOrder(this.#file.storedRows, this.#file)
       .filter(({ id }) => id > afterId)
       .slice(0, limit);
   }
@@ -416,22 +406,22 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   lastRowId(): number {
-    return listInFileOrder(this.#file.rows, this.#file).at(-1)?.id ?? 0;
+    return listInFileOrder(this.#file.storedRows, this.#file).at(-1)?.id ?? 0;
   }
 
   itemKeys(range: ItemRange, limit: number): Uint8Array[] {
-    return itemKeysIn(this.#file.rows.values(), range, limit);
+    return itemKeysIn(this.#file.storedRows.values(), range, limit);
   }
 
   lossMarkers(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
-    return positionsBetween([...this.#file.rows.values()].filter(isLossMarker), after, before).slice(
+    return positionsBetween([...this.#file.storedRows.values()].filter(isLossMarker), after, before).slice(
       0,
       limit,
     );
   }
 
   placeholders(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
-    return positionsBetween([...this.#file.rows.values()].filter(isPlaceholder), after, before).slice(
+    return positionsBetween([...this.#file.storedRows.values()].filter(isPlaceholder), after, before).slice(
       0,
       limit,
     );
@@ -450,19 +440,19 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   count(): number {
-    return this.#file.rows.size;
+    return this.#file.storedRows.size;
   }
 
   countHints(): ReturnType<typeof countHintsIn> {
-    return countHintsIn(this.#file.rows.values());
+    return countHintsIn(this.#file.storedRows.values());
   }
 
   countTombstones(): number {
-    return countTombstonesIn(this.#file.rows.values());
+    return countTombstonesIn(this.#file.storedRows.values());
   }
 
   usedBytes(): number {
-    return estimateBytes(this.#file.rows);
+    return estimateBytes(this.#file.storedRows);
   }
 
   identity(): StoreIdentity | undefined {

@@ -8,6 +8,7 @@ import { type Database, DatabaseError } from "../../../../../node/core/ports/dat
 import type { CoordinatedWrite } from "../../../../../node/core/ports/replica-store.ts";
 import { RecordCache } from "../../../../../node/core/storage/cache.ts";
 import { decodeRecord } from "../../../../../node/core/version/codec.ts";
+import { toGcCandidate } from "../../../../../node/core/version/gc.ts";
 import type { Dot } from "../../../../../node/core/version/vector-clock.ts";
 import { keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { MemoryDatabase } from "./memory-database.ts";
@@ -34,6 +35,8 @@ describe("a put whose row the main thread has", () => {
     const seen = data.read(key.position) && { seen: stored().vectorClock };
     return writeOf("k", text, seen);
   };
+  /** A delete never goes to the commit log. */
+  const remove = () => ({ ...overwrite(""), tombstone: true });
   const read = (fields = {}) => node.until(cache.read({ ...key, want: "record", ...fields }));
   const readForPut = () => read({ omitsValues: true });
   /** Also tells whether the put was merged before the writer had seen it. */
@@ -41,6 +44,8 @@ describe("a put whose row the main thread has", () => {
     const { merged, durable } = cache.coordinate(write);
     const early = await Promise.race([merged, Promise.resolve()]);
     const [outcome, result] = [await node.until(durable), await merged];
+    // A read of many rows has the commit log applied first.
+    await node.until(node.store.countTombstones());
     if (result.kind !== "ok") throw new Error(result.kind);
     return { ...result, outcome, isEarly: early !== undefined };
   }
@@ -113,6 +118,22 @@ describe("a put whose row the main thread has", () => {
     expect(data.read(key.position)).to.not.equal(undefined);
   });
 
+  it("does not continue a row that has been purged since its read", async () => {
+    await put(overwrite("v"));
+    await put(remove());
+    await readForPut();
+    const candidate = { position: key.position, ...toGcCandidate(stored(), 0)! };
+    expect(await node.until(cache.purge([candidate]))).to.include({ dropped: 1 });
+    expect(decodeRecord((await put(writeOf("k", "v"))).record).siblings).to.have.length(1);
+  });
+
+  it("does not continue a row that has been swept since its read", async () => {
+    const first = await put(writeOf("k", "v", { expiry: { expiresAtMs: 1_000, renewableUntilMs: 1_000 } }));
+    await readForPut();
+    await node.until(cache.sweep({ expiredBeforeMs: 1_800_000_000_000, maxRows: 10 }));
+    expect((await put(writeOf("k", "v"))).dot.actor).to.not.equal(first.dot.actor);
+  });
+
   it("changes nothing if it is late, or its row is larger than expected", async () => {
     await put(overwrite("a"));
     const before = row();
@@ -144,12 +165,12 @@ describe("a put whose row the main thread has", () => {
     expect(new Set(dots).size).to.equal(dots.length);
   });
 
-  it("does not repeat the dot of a put whose commit has failed", async () => {
+  it("does not repeat the dot of a write whose commit has failed", async () => {
     const memory = await start(new MemoryDatabase());
     await put(overwrite("a"));
     await readForPut();
     memory.failNext = { at: "commit", error: new DatabaseError("io_error", "the disk has failed") };
-    const failed = await put(overwrite("sent to the peers"));
+    const failed = await put(remove());
     await node.until(cache.coordinate(writeOf("other", "")).durable);
     await readForPut();
     const next = await put(overwrite("b"));
@@ -157,11 +178,11 @@ describe("a put whose row the main thread has", () => {
     expect(dotName(next)).to.not.equal(dotName(failed));
   });
 
-  it("does not repeat the dot of a put that the writer has refused", async () => {
+  it("does not repeat the dot of a write that the writer has refused", async () => {
     const memory = await start(new MemoryDatabase());
     await put(overwrite("a"));
     await readForPut();
-    const [intact, write] = [row(), overwrite("sent to the peers")];
+    const [intact, write] = [row(), remove()];
     const record = Uint8Array.from([...intact.record, 0xff]);
     memory.injectRow({ ...intact, record, digest: md5Digester.md5(record) });
     const refused = await put(write);

@@ -181,8 +181,9 @@ for (const bucket of ["carts", "sessions.lww"])
         const { cluster, owners } = client;
         await cluster.partition(owners[1]);
         const contexts = [];
+        const firstSentMs = owners[0].core.clusterClock.nowMs();
         for (const i of [0, 1]) {
-          const attempt = { text: "a", requestId: "retried", attempt: i + 1, options: ALONE };
+          const attempt = { text: "a", requestId: "retried", attempt: i + 1, firstSentMs, options: ALONE };
           contexts.push((await cluster.run(client.send(attempt, owners[i]))).context);
         }
         await cluster.heal();
