@@ -52,6 +52,11 @@ export const COMMIT_LOG_MUTANTS: readonly Mutant[] = [
         search: "first.sequence === last.sequence + 1",
         replace: "first.sequence > last.sequence",
       },
+      {
+        file: log,
+        search: "isNext ? groups.length",
+        replace: "isNext ? groups.at(-1)!.at.sequence - last.sequence",
+      },
     ],
   },
   {
@@ -70,7 +75,7 @@ export const COMMIT_LOG_MUTANTS: readonly Mutant[] = [
     name: "log_never_erased",
     breaks: "deleted values stay in the file of the commit log",
     script,
-    edits: [{ file: groupCommit, search: "this.#log.eraseApplied();", replace: ";" }],
+    edits: [{ file: groupCommit, search: "!FOREGROUND.has(command.kind)", replace: "false" }],
   },
   {
     name: "existing_row_logged_as_new",

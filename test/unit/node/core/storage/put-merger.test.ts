@@ -119,12 +119,12 @@ describe("a put whose row the main thread has", () => {
   });
 
   it("does not continue a row that has been purged since its read", async () => {
-    await put(overwrite("v"));
+    const first = await put(overwrite("v"));
     await put(remove());
     await readForPut();
     const candidate = { position: key.position, ...toGcCandidate(stored(), 0)! };
     expect(await node.until(cache.purge([candidate]))).to.include({ dropped: 1 });
-    expect(decodeRecord((await put(writeOf("k", "v"))).record).siblings).to.have.length(1);
+    expect((await put(writeOf("k", "v"))).dot.actor).to.not.equal(first.dot.actor);
   });
 
   it("does not continue a row that has been swept since its read", async () => {
