@@ -1,4 +1,5 @@
 import type { NodeId } from "../../node-id.ts";
+import type { Swap } from "../../ports/replica-store.ts";
 import { kindOf } from "../../version/kind.ts";
 import { eraAfterSetBack } from "../../version/rank.ts";
 import type { BucketKey, RequestError } from "../types.ts";
@@ -25,13 +26,19 @@ export async function storeAndReplicate(
   record: Uint8Array,
   initialPlan: RequestPlan,
   deps: ReplicationDeps,
+  swap?: Swap,
 ): Promise<WriteQuorumTracker> {
   for (let plan = initialPlan; ;) {
     const targets = selectReplicas(plan, deps);
     const hintFor = findHintOwner(deps.self, targets, plan);
     const { position } = plan;
-    const durable = deps.store.store({ position, record, hintFor: hintFor === undefined ? [] : [hintFor] });
-    const result = await replicate({ record, durable, targets, hintFor }, plan, deps);
+    const durable = deps.store.store({
+      position,
+      record,
+      hintFor: hintFor === undefined ? [] : [hintFor],
+      swap,
+    });
+    const result = await replicate({ record, swap, durable, targets, hintFor }, plan, deps);
     if (result instanceof WriteQuorumTracker) return result;
     plan = result;
   }
