@@ -1,106 +1,195 @@
-import { toLatin1 } from "../codec/bytes.ts";
+import { compareBytes, toLatin1 } from "../codec/bytes.ts";
+import { coreError } from "../errors.ts";
 import { InFlightMap } from "../in-flight-map.ts";
-import type { IncomingRecord, ReplicaQuery, ReplicaRead, StoreResult } from "../ports/replica-store.ts";
+import type { LoggedRow, ReplicaQuery, ReplicaRead, StoreResult } from "../ports/replica-store.ts";
 import type { CancelTimer, Timers } from "../ports/runtime.ts";
+import {
+  type BucketsQuery,
+  matchesQuery,
+  type PageQuery,
+  type PageRead,
+  type PageRow,
+} from "../ports/scan.ts";
+import { decodeRecord } from "../version/codec.ts";
+import { visibleLifetimes } from "../version/kind.ts";
+import { indexKeyOf } from "./bucket-index.ts";
+import { NO_DIGEST } from "./reader/page.ts";
 import { decodeRecordKey, sameKey } from "./rows.ts";
-import { withWriteTimeout } from "./timeouts.ts";
-
-/** The row that an entry of the commit log will become. */
-export interface LoggedRow {
-  readonly record: Uint8Array;
-  readonly digest: Uint8Array;
-  /** Undefined if the row keeps the actor that it has in data.db. */
-  readonly localActor: string | undefined;
-}
+import { WRITE_TIMED_OUT, WRITE_TIMEOUT_MS } from "./timeouts.ts";
 
 /** How long entries stay in the log. Whatever else the writer does has to apply them first, so they must be few. */
 const APPLY_AFTER_MS = 50;
 const RETRY_AFTER_MS = 1_000;
+const MAX_WAITING = 4_096;
+
+const tooManyWaiting = coreError(
+  "overloaded",
+  "node overloaded: too many reads are waiting for the disk; retry",
+);
+const timedOut = coreError("storage_lost", WRITE_TIMED_OUT);
 
 /**
  * The main thread's view of the commit log (writer/commit-log.ts). The reader threads see only data.db, so this class
  * has the rows that are acknowledged but not there yet, and asks the writer to apply them.
  *
- * Invariant: every read sees every write that was acknowledged before it began. A read of one key gets the logged row
- * in place of the stored one (`withLoggedRow`). Any other read waits for `applied`.
+ * Invariant: every read sees every write that was acknowledged before it began. Gets and listings add the logged rows
+ * to what they have read, with the functions below. Retries and repairs wait for `applied`.
  */
 export class LoggedRows {
   readonly #timers: Timers;
   readonly #applyLog: () => Promise<StoreResult>;
-  /** By position. The rows of an earlier process are "unknown". */
-  readonly #rows = new InFlightMap<string, LoggedRow | "unknown">();
-  #applying: Promise<StoreResult> | undefined;
+  /** By position. */
+  readonly #rows = new InFlightMap<string, LoggedRow>();
+  readonly #waiting = new Set<(result: StoreResult) => void>();
+  #isApplying = false;
+  #isStopped = false;
   #cancelTimer: CancelTimer | undefined;
 
-  /**
-   * @param applyLog sends the writer a command that only applies the log
-   * @param found the positions of the entries that the log had when it was opened
-   */
-  constructor(timers: Timers, applyLog: () => Promise<StoreResult>, found: readonly Uint8Array[]) {
+  /** @param applyLog sends the writer a command that only applies the log */
+  constructor(timers: Timers, applyLog: () => Promise<StoreResult>) {
     this.#timers = timers;
     this.#applyLog = applyLog;
-    for (const position of found) this.#rows.set(toLatin1(position), "unknown");
-    this.#schedule(0);
   }
 
   get isEmpty(): boolean {
     return this.#rows.size === 0;
   }
 
-  get(position: Uint8Array): LoggedRow | "unknown" | undefined {
+  /** Whether the writer has yet to apply some rows, and still can. */
+  get isPending(): boolean {
+    return !this.isEmpty && !this.#isStopped;
+  }
+
+  get(position: Uint8Array): LoggedRow | undefined {
     return this.isEmpty ? undefined : this.#rows.get(toLatin1(position));
   }
 
+  all(): LoggedRow[] {
+    return Array.from(this.#rows, ([, row]) => row);
+  }
+
   /** Call this before the write's caller learns that it is durable. */
-  add({ position, record, ownActor }: IncomingRecord, digest: Uint8Array): void {
-    const key = toLatin1(position);
-    const localActor = ownActor ?? (this.#rows.get(key) as LoggedRow | undefined)?.localActor;
-    this.#rows.set(key, { record, digest, localActor });
+  add(row: LoggedRow): void {
+    const key = toLatin1(row.position);
+    const earlier = this.#rows.get(key);
+    this.#rows.set(
+      key,
+      earlier === undefined
+        ? row
+        : { ...row, storedDigest: earlier.storedDigest, localActor: row.localActor ?? earlier.localActor },
+    );
     this.#schedule(APPLY_AFTER_MS);
   }
 
-  /** Call this when data.db has all entries, or the writer is gone. */
+  /** Call this when the databases have all entries. */
   clear(): void {
     this.#rows.clear();
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
   }
 
+  /** Call this when the writer is gone. The rows stay, because the readers may still answer. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#cancelTimer?.();
+  }
+
   /**
-   * Resolves once data.db has the writes that are acknowledged by now, or to an error if the disk fails or hangs for
-   * 30 s. Callers share a command, because the writer acknowledges no later write before it.
+   * Resolves once the databases have the writes that are acknowledged by now. Resolves to an error if the disk fails or
+   * hangs for 30 s, or if 4,096 callers are waiting.
    */
   applied(): Promise<StoreResult> {
-    this.#applying ??= this.#applyLog().then((result) => {
-      this.#applying = undefined;
-      this.#schedule(result.kind === "ok" ? APPLY_AFTER_MS : RETRY_AFTER_MS);
-      return result;
+    if (this.isEmpty) return Promise.resolve({ kind: "ok" });
+    if (this.#isStopped || this.#waiting.size >= MAX_WAITING) return Promise.resolve(tooManyWaiting);
+    return new Promise((resolve) => {
+      const settle = (result: StoreResult): void => {
+        cancel();
+        this.#waiting.delete(settle);
+        resolve(result);
+      };
+      const cancel = this.#timers.after(WRITE_TIMEOUT_MS, () => settle(timedOut));
+      this.#waiting.add(settle);
+      this.#apply();
     });
-    return withWriteTimeout(this.#applying, this.#timers);
+  }
+
+  /** Callers share a command, because the writer acknowledges no later write before it. */
+  #apply(): void {
+    if (this.#isApplying) return;
+    this.#isApplying = true;
+    void this.#applyLog().then((result) => {
+      this.#isApplying = false;
+      for (const settle of this.#waiting) settle(result);
+      this.#schedule(result.kind === "ok" ? APPLY_AFTER_MS : RETRY_AFTER_MS);
+    });
   }
 
   #schedule(delayMs: number): void {
-    if (this.isEmpty) return;
+    if (!this.isPending) return;
     this.#cancelTimer ??= this.#timers.after(delayMs, () => {
       this.#cancelTimer = undefined;
-      void this.applied();
+      this.#apply();
     });
   }
 }
 
 /**
  * Returns what `query` will read once the logged row has replaced the `stored` one. Undefined if only data.db can tell,
- * as for a retry, a damaged row or a key collision.
+ * as for a retry, a damaged row or a key collision. That includes a stored row that is not the expected one, because it
+ * may be a later one, which another read has already returned.
  */
-export function withLoggedRow(
+export function readWithLoggedRow(
   stored: ReplicaRead,
-  { record, digest, localActor }: LoggedRow,
+  { record, digest, storedDigest, localActor }: LoggedRow,
   query: ReplicaQuery,
 ): ReplicaRead | undefined {
   const isPlain = stored.kind === "found" && stored.hintFor.length === 0 && stored.recovering === undefined;
-  if (!isPlain && stored.kind !== "not_found") return undefined;
+  const isExpected =
+    storedDigest === undefined
+      ? stored.kind === "not_found"
+      : isPlain && compareBytes(stored.digest, storedDigest) === 0;
+  if (!isExpected) return undefined;
   if (query.retry !== undefined || !sameKey(decodeRecordKey(record), query)) return undefined;
   if (query.want === "digest") return { kind: "found", record: undefined, digest, hintFor: [] };
   const actor = localActor ?? (isPlain ? stored.localActor : undefined) ?? "";
   return { kind: "found", record, digest, hintFor: [], localActor: actor };
+}
+
+/** Lists the logged rows without their records, which makes the coordinator read their keys with gets. */
+export function pageWithLoggedRows(page: PageRead, logged: readonly LoggedRow[], query: PageQuery): PageRead {
+  if (page.kind === "failed") return page;
+  const isListed = ({ position }: LoggedRow): boolean =>
+    compareBytes(position, page.through ?? position) <= 0 &&
+    query.ranges.some(
+      ({ after, through }) => compareBytes(after, position) < 0 && compareBytes(position, through) <= 0,
+    );
+  const added = logged
+    .filter(isListed)
+    .map(toNamedRow)
+    .filter((row) => matchesQuery(row, query));
+  if (added.length === 0) return page;
+  // The sort is stable, so of two rows with one position, the logged one comes first and stays.
+  const rows = [...added, ...page.rows]
+    .sort((a, b) => compareBytes(a.position, b.position))
+    .filter(({ position }, i, all) => i === 0 || compareBytes(all[i - 1]!.position, position) < 0);
+  return { ...page, rows };
+}
+
+/** Adds the buckets of the logged values. The coordinator sorts the rows, and drops repeats and those beyond its page. */
+export function bucketsWithLoggedRows(
+  page: PageRead,
+  logged: readonly LoggedRow[],
+  { after, nowMs }: BucketsQuery,
+): PageRead {
+  if (page.kind === "failed") return page;
+  const added = logged
+    .filter(({ record }) => visibleLifetimes(decodeRecord(record), nowMs).length > 0)
+    .map(toNamedRow)
+    .filter(({ bucket }) => compareBytes(indexKeyOf(bucket), after) > 0);
+  return { ...page, rows: [...page.rows, ...added] };
+}
+
+function toNamedRow({ position, record }: LoggedRow): PageRow {
+  const { bucket, key } = decodeRecordKey(record);
+  return { position, digest: NO_DIGEST, bucket, key, record: undefined };
 }

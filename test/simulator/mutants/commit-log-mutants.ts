@@ -99,10 +99,48 @@ export const COMMIT_LOG_MUTANTS: readonly Mutant[] = [
     edits: [{ file: client, search: "if (logged === undefined) return", replace: "if (true) return" }],
   },
   {
-    name: "bulk_read_ignores_log",
-    breaks: "a listing or a repair misses the writes that only the commit log has",
+    name: "repair_ignores_log",
+    breaks: "a repair misses the writes that only the commit log has",
     script,
-    edits: [{ file: client, search: "this.#logged.isEmpty ? read()", replace: "true ? read()" }],
+    edits: [{ file: client, search: "!READS_OF_REPAIR.has(kind)", replace: "true" }],
+  },
+  {
+    name: "listing_ignores_log",
+    breaks: "a listing misses the writes that only the commit log has",
+    script,
+    edits: [{ file: rows, search: "if (added.length === 0) return page;", replace: "return page;" }],
+  },
+  {
+    name: "item_logged",
+    breaks: "an item goes to the commit log, where a range read misses it",
+    script,
+    edits: [{ file: groupCommit, search: "name.bucket.length === 0 || ", replace: "" }],
+  },
+  {
+    name: "feed_bucket_logged",
+    breaks: "a write to a bucket with a change feed goes to the commit log, where the feed misses it",
+    script,
+    edits: [{ file: groupCommit, search: " || this.#commandDeps.changeLog.includes(name)", replace: "" }],
+  },
+  {
+    name: "stuck_log_dropped",
+    breaks: "the entries of a commit log that cannot be applied are dropped instead of becoming hints",
+    script,
+    edits: [
+      { file: groupCommit, search: "writeResult(hints, { position, ...before }, merged);", replace: "" },
+    ],
+  },
+  {
+    name: "logged_row_hides_later_one",
+    breaks: "a get returns the logged row although data.db already has a later one",
+    script,
+    edits: [
+      {
+        file: rows,
+        search: "if (!isExpected) return undefined;",
+        replace: 'if (!isPlain && stored.kind !== "not_found") return undefined;',
+      },
+    ],
   },
   {
     name: "retry_ignores_log",

@@ -74,7 +74,7 @@ export function applyCommand({ call, command }: QueuedCommand, batch: Batch, dep
       hints.markChanged();
       return STORED;
     case "raise_ballot_bound":
-      identity.raiseBallotBound(command.bound);
+      // `GroupCommit` has raised the bound on receipt.
       data.markChanged();
       return STORED;
     case "accept_hints_loss":

@@ -31,8 +31,8 @@ export type LogGroup = TypeOf<typeof logGroupCodec>;
 
 export interface LogEntry {
   readonly incoming: IncomingRecord;
-  /** The digest that the row is expected to get. Undefined for an entry of an earlier process. */
-  readonly digest: Uint8Array | undefined;
+  /** The digest that the row is expected to get. */
+  readonly digest: Uint8Array;
 }
 
 export const LOG_BLOCK_BYTES = 4_096;
@@ -75,7 +75,7 @@ export class CommitLog {
     this.commitsFound = isNext ? groups.length : 0;
     this.#entries = (isReplayed ? groups : [])
       .flatMap(({ entries }) => entries)
-      .map((entry) => ({ incoming: { ...entry, hintFor: [] }, digest: undefined }));
+      .map((entry) => ({ incoming: { ...entry, hintFor: [] }, digest: hash.md5(entry.record) }));
     this.#end = isReplayed ? end : 0;
     this.#usedBytes = bytes.length;
   }
@@ -108,6 +108,11 @@ export class CommitLog {
     this.#entries = [];
     this.#end = 0;
     this.#mayAppend = true;
+  }
+
+  /** Call this once hints.db has committed all entries. The file keeps them until the next commit of data.db. */
+  movedToHints(): void {
+    this.#entries = [];
   }
 
   /** Call this after a failed append or transaction. */

@@ -132,6 +132,8 @@ export class SimulatedDatabase implements Database {
   read(position: Uint8Array): StoredRow | undefined {
     this.#spend(0.005);
     injectReadFailure(this.#file);
+    if (this.#file.damagedRows.has(toRowKey(position)))
+      throw new DatabaseError("corrupt", "a page is damaged");
     return this.#find(toRowKey(position));
   }
 

@@ -52,6 +52,8 @@ export class DatabaseFile {
   readonly #rowIds = new Map<string, number>();
   /** The number of upcoming row reads, in any thread, that fail with io_error. */
   failingReads = 0;
+  /** The keys of the rows on a damaged page, which the writer can neither read nor write. */
+  readonly damagedRows = new Set<string>();
   onReadFailed: () => void = () => undefined;
   /** If true, readers find no hints by owner until the writer rebuilds the indexes. */
   hasCorruptIndex = false;

@@ -1,9 +1,13 @@
 import { expect } from "chai";
-import { encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
+import { decodeUtf8, encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
 import { positionOf } from "../../../../../node/core/ring/ring.ts";
 import { LOG_BLOCK_BYTES } from "../../../../../node/core/storage/writer/commit-log.ts";
+import { NO_BALLOT } from "../../../../../node/core/version/consensus.ts";
 import { type ClusterHarness, type TestNode, valuesOf } from "../../../../support/virtual/cluster-harness.ts";
+import { noOptions } from "../../../../support/virtual/coordinator-harness.ts";
+import { execute } from "../../../../support/virtual/world/execute.ts";
 import { KeyClient, startNodes, type Write } from "../../../../support/virtual/key-client.ts";
+import { writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { emptyFile, toRowKey, withoutLog } from "../../../../support/virtual/world/simulated-disk.ts";
 
 describe("the commit log", () => {
@@ -51,10 +55,101 @@ describe("the commit log", () => {
     expect([inDatabase(), inDatabase(other)]).to.deep.equal([["second"], ["new"]]);
   });
 
-  it("is applied before a read of many rows", async () => {
+  it("is applied before a repair reads the rows", async () => {
     await put("second");
     const found = await cluster.run(node.store.recordsAt({ positions: [positionOfKey()], maxBytes: 1_000 }));
     expect(found.kind === "read" && valuesOf(found.rows[0]!.record)).to.deep.equal(["second"]);
+  });
+
+  it("does not hold up listings, even if no node can apply it", async () => {
+    const other = new KeyClient(cluster, "new");
+    for (const { store } of cluster.nodes) while ((await cluster.run(store.buildBucketIndex())) !== true);
+    await put("second");
+    await put("new", {}, other);
+    for (const each of cluster.nodes) each.stallWriter();
+    const list = async (bucket: Uint8Array | undefined, projection: "records" | "buckets") => {
+      const query = { bucket, projection, prefix: new Uint8Array(0), after: undefined, limit: 10 };
+      const page = await cluster.run(execute(node.core, { op: "scan", options: noOptions, ...query }));
+      if (page.kind === "failed") return page.code;
+      return page.records.map((each) =>
+        [each.bucket, ...each.siblings.map(({ value }) => value)].map(decodeUtf8).join(),
+      );
+    };
+    expect(await list(client.name.bucket, "records")).to.deep.equal(["carts,second"]);
+    expect(await list(other.name.bucket, "records")).to.deep.equal(["new,new"]);
+    expect(await list(undefined, "buckets")).to.have.members(["carts", "new"]);
+  });
+
+  it("takes no items, which range reads would miss", async () => {
+    await put("item", {}, new KeyClient(cluster, "carts", "k", encodeUtf8("1")));
+    expect(node.disk.data.loggedKeys).to.deep.equal([]);
+  });
+
+  it("takes nothing of a bucket with a change feed, which would miss it", async () => {
+    const { clock } = node.ports;
+    const times = { nowMs: Math.floor(clock.wallMs()), monotonicMs: Math.floor(clock.monotonicMs()) };
+    await cluster.run(
+      node.store.maintainChangeLogs({ logs: [{ name: "carts", trimBeforeMs: 0 }], maxBytes: 1e6, ...times }),
+    );
+    await put("second");
+    expect(inDatabase()).to.deep.equal(["second"]);
+  });
+
+  it("hides no later row that data.db has before the main thread hears of it", async () => {
+    await put("second");
+    node.store.coordinate(writeOf("k", "sibling"));
+    await cluster.until(() => inDatabase()!.length === 2, 100);
+    expect(await read()).to.deep.equal(["second", "sibling"]);
+  });
+
+  it("bounds the reads that wait for a hung writer, in number and in time", async () => {
+    await put("second");
+    node.stallWriter();
+    for (const round of [1, 2]) {
+      const messages: string[] = [];
+      for (let i = 0; i < 5_000; i++)
+        void node.store
+          .digestsAt([])
+          .then((result) => result.kind === "failed" && messages.push(result.message));
+      await cluster.advance(1);
+      expect(messages.length, `round ${round}`).to.equal(5_000 - 4_096);
+      await cluster.advance(30_000);
+      expect(messages.length).to.equal(5_000);
+    }
+  });
+
+  it("is still seen by the reads that follow the death of the writer", async () => {
+    await put("second");
+    node.store.fail("the writer has crashed");
+    expect(await read()).to.deep.equal(["second"]);
+  });
+
+  it("becomes hints if a damaged page keeps it from being applied, and its node goes on", async () => {
+    const other = new KeyClient(cluster, "carts", "other");
+    await put("second");
+    await put("new", {}, other);
+    node.disk.data.damagedRows.add(toRowKey(positionOfKey()));
+    await cluster.advance(5_000);
+    expect([await read(), await read(other)]).to.deep.equal([["second"], ["new"]]);
+    expect(await other.write({ text: "later", options: { ...noOptions, w: 3, pw: 3 } })).to.equal("ok");
+    await node.restart(() => node.disk.data.damagedRows.clear());
+    await cluster.advance(30_000);
+    expect([inDatabase(), inDatabase(other), node.disk.hints.rows.size]).to.deep.equal([
+      ["second"],
+      ["later"],
+      0,
+    ]);
+    expect(recoveries()).to.deep.equal([]);
+  });
+
+  it("does not cost a raised ballot bound by failing before it", async () => {
+    const bound = { ...NO_BALLOT, counter: 777 };
+    await put("second");
+    node.disk.data.failingReads = 1;
+    expect(await cluster.run(node.store.raiseBallotBound(bound))).to.include({ kind: "failed" });
+    await cluster.advance(2_000);
+    await node.restart();
+    expect(node.store.opened().ballotBound).to.deep.equal(bound);
   });
 
   it("lets a retry find its first attempt, which a logged write has replaced", async () => {
@@ -70,14 +165,14 @@ describe("the commit log", () => {
     expect(client.clockEntries()).to.equal(3);
   });
 
-  it("is replayed after a crash, which is no loss", async () => {
+  it("is read and then replayed after a crash, which is no loss", async () => {
     await put("second");
     await put("third");
     node.crash();
+    node.disk.fullUntilMs = cluster.nowMs + 500;
     node.start();
-    expect(inDatabase()).to.deep.equal(["first"]);
-    expect(await read()).to.deep.equal(["third"]);
-    await cluster.connected();
+    expect([await read(), inDatabase()]).to.deep.equal([["third"], ["first"]]);
+    await cluster.advance(2_000);
     expect([inDatabase(), recoveries()]).to.deep.equal([["third"], []]);
   });
 

@@ -11,6 +11,7 @@ import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { toGcCandidate } from "../../../../../node/core/version/gc.ts";
 import type { Dot } from "../../../../../node/core/version/vector-clock.ts";
 import { keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
+import { MemoryLogFile } from "../../../../support/virtual/world/simulated-log-file.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import { StoreHarness } from "./store-harness.ts";
 
@@ -19,12 +20,14 @@ describe("a put whose row the main thread has", () => {
   let directory: string;
   let file: SqliteDatabase;
   let data: Database;
+  let log: MemoryLogFile;
   let node: StoreHarness;
   let cache: RecordCache;
 
   async function start<T extends Database>(database: T) {
     data = database;
-    node = new StoreHarness({ data, maxSiblings: 2 });
+    log = new MemoryLogFile();
+    node = new StoreHarness({ data, log, maxSiblings: 2 });
     cache = new RecordCache(node.store, 1 << 20);
     await node.until(cache.coordinate(writeOf("other", "")).durable);
     return database;
@@ -44,8 +47,8 @@ describe("a put whose row the main thread has", () => {
     const { merged, durable } = cache.coordinate(write);
     const early = await Promise.race([merged, Promise.resolve()]);
     const [outcome, result] = [await node.until(durable), await merged];
-    // A read of many rows has the commit log applied first.
-    await node.until(node.store.countTombstones());
+    // A repair's read has the commit log applied first.
+    await node.until(node.store.digestsAt([]));
     if (result.kind !== "ok") throw new Error(result.kind);
     return { ...result, outcome, isEarly: early !== undefined };
   }
@@ -172,6 +175,18 @@ describe("a put whose row the main thread has", () => {
     memory.failNext = { at: "commit", error: new DatabaseError("io_error", "the disk has failed") };
     const failed = await put(remove());
     await node.until(cache.coordinate(writeOf("other", "")).durable);
+    await readForPut();
+    const next = await put(overwrite("b"));
+    expect([failed.isEarly, failed.outcome.kind, next.isEarly]).to.deep.equal([true, "failed", true]);
+    expect(dotName(next)).to.not.equal(dotName(failed));
+  });
+
+  it("does not repeat the dot of a put that the commit log has failed to take", async () => {
+    await put(overwrite("a"));
+    await readForPut();
+    log.failure = new DatabaseError("io_error", "the disk has failed");
+    const failed = await put(overwrite("sent to the peers"));
+    log.failure = undefined;
     await readForPut();
     const next = await put(overwrite("b"));
     expect([failed.isEarly, failed.outcome.kind, next.isEarly]).to.deep.equal([true, "failed", true]);
