@@ -615,10 +615,10 @@ export class Cluster {
   #createNode(ports: NodePorts): DynamoNode {
     if (this.isDestroyed(ports.self)) return new DynamoNode(ports);
     const store = ports.store.store.bind(ports.store);
-    ports.store.store = (incoming, mayBeLogged) => {
+    ports.store.store = (incoming) => {
       if (!isLossMarker(incoming))
         this.storeObservers.get(toRowKey(incoming.position))?.(incoming.record, ports.self);
-      return store(incoming, mayBeLogged);
+      return store(incoming);
     };
     // A node that is the only owner of a key purges it without sending a request.
     const purge = ports.store.purge.bind(ports.store);

@@ -1,6 +1,7 @@
 import type { Mutant } from "./mutant.ts";
 
 const log = "node/core/storage/writer/commit-log.ts";
+const entries = "node/core/storage/writer/log-entries.ts";
 const groupCommit = "node/core/storage/writer/group-commit.ts";
 const client = "node/core/storage/client.ts";
 const rows = "node/core/storage/logged-rows.ts";
@@ -80,18 +81,17 @@ export const COMMIT_LOG_MUTANTS: readonly Mutant[] = [
   {
     name: "existing_row_logged_as_new",
     breaks: "a record that must be merged goes to the commit log, and is served as if it were the row",
-    edits: [{ file: groupCommit, search: "this.#deps.data.locate(position) === undefined", replace: "true" }],
+    edits: [{ file: entries, search: "return row === undefined;", replace: "return true;" }],
   },
   {
     name: "swap_logged_without_base",
     breaks: "a swap goes to the commit log although the row is not its base",
-    edits: [
-      {
-        file: "node/core/storage/cache.ts",
-        search: "return digest !== undefined && compareBytes(digest, swap.baseDigest) === 0;",
-        replace: "return true;",
-      },
-    ],
+    edits: [{ file: entries, search: " && compareBytes(row.digest, swap.baseDigest) === 0", replace: "" }],
+  },
+  {
+    name: "base_ignores_log",
+    breaks: "a write goes to the commit log although an entry there has already replaced its base",
+    edits: [{ file: entries, search: "log.entries.findLast(isAt) ?? ", replace: "" }],
   },
   {
     name: "read_ignores_log",
@@ -114,13 +114,13 @@ export const COMMIT_LOG_MUTANTS: readonly Mutant[] = [
     name: "item_logged",
     breaks: "an item goes to the commit log, where a range read misses it",
     script,
-    edits: [{ file: groupCommit, search: "name.bucket.length === 0 || ", replace: "" }],
+    edits: [{ file: entries, search: "name.bucket.length === 0 || ", replace: "" }],
   },
   {
     name: "feed_bucket_logged",
     breaks: "a write to a bucket with a change feed goes to the commit log, where the feed misses it",
     script,
-    edits: [{ file: groupCommit, search: " || this.#commandDeps.changeLog.includes(name)", replace: "" }],
+    edits: [{ file: entries, search: " || deps.changeLog.includes(name)", replace: "" }],
   },
   {
     name: "stuck_log_dropped",

@@ -1,7 +1,6 @@
 import type { Mutant } from "./mutant.ts";
 
 const ROWS = "node/core/storage/rows.ts";
-const GROUP_COMMIT = "node/core/storage/writer/group-commit.ts";
 const SCRIPT = "test/unit/node/core/repair/undecodable-rows.test.ts";
 
 /** Bugs in the handling of records that match their checksum, but cannot be decoded. */
@@ -22,6 +21,8 @@ export const UNDECODABLE_MUTANTS: readonly Mutant[] = [
     name: "undecodable_record_swapped_in",
     breaks: "a replica acknowledges a swap to a record that it cannot decode",
     script: SCRIPT,
-    edits: [{ file: GROUP_COMMIT, search: " && isDecodable(record)", replace: "" }],
+    edits: [
+      { file: "node/core/storage/writer/apply.ts", search: " && isDecodable(incoming.record)", replace: "" },
+    ],
   },
 ];

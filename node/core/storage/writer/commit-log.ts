@@ -39,8 +39,8 @@ export const LOG_BLOCK_BYTES = 4_096;
 const HEADER_BYTES = 16 + 4;
 /** With these limits, the file stays near 1 MiB, and applying it takes a few milliseconds. */
 const [MAX_LOG_BYTES, MAX_ENTRIES] = [1024 * 1024, 256];
-/** For more bytes than this, writing them twice costs more than the log saves. */
-const MAX_GROUP_BYTES = 64 * 1024;
+/** A larger batch shares the cost of a transaction well enough, and would only be looked up and written twice. */
+const [MAX_GROUP_BYTES, MAX_GROUP_ENTRIES] = [64 * 1024, 16];
 
 export class CommitLog {
   /** The number of commits that the log added to data.db when it was opened. */
@@ -87,7 +87,7 @@ export class CommitLog {
 
   accepts(entries: number, bytes: number): boolean {
     const hasRoom = this.#entries.length + entries <= MAX_ENTRIES && this.#end < MAX_LOG_BYTES;
-    return this.#mayAppend && hasRoom && bytes <= MAX_GROUP_BYTES;
+    return this.#mayAppend && hasRoom && bytes <= MAX_GROUP_BYTES && entries <= MAX_GROUP_ENTRIES;
   }
 
   /** Returns once the entries are durable as the commit `at`. Throws DatabaseError. */

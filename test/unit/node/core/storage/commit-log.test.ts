@@ -248,6 +248,7 @@ describe("the commit log", () => {
     expect(node.core.cache.cachedDigest(positionOfKey())).to.not.equal(undefined);
     await cluster.advance(100);
     expect(node.core.cache.cachedDigest(positionOfKey())).to.equal(undefined);
+    expect((await client.get({}, node)).values).to.deep.equal(["second"]);
   });
 
   it("forgets a deleted value by the next sweep", async () => {

@@ -38,7 +38,7 @@ describe("a put whose row the main thread has", () => {
     const seen = data.read(key.position) && { seen: stored().vectorClock };
     return writeOf("k", text, seen);
   };
-  /** A delete never goes to the commit log. */
+  /** The delete of a value is always a transaction. */
   const remove = () => ({ ...overwrite(""), tombstone: true });
   const read = (fields = {}) => node.until(cache.read({ ...key, want: "record", ...fields }));
   const readForPut = () => read({ omitsValues: true });
@@ -193,11 +193,11 @@ describe("a put whose row the main thread has", () => {
     expect(dotName(next)).to.not.equal(dotName(failed));
   });
 
-  it("does not repeat the dot of a write that the writer has refused", async () => {
+  it("does not repeat the dot of a put that the writer has refused", async () => {
     const memory = await start(new MemoryDatabase());
     await put(overwrite("a"));
     await readForPut();
-    const [intact, write] = [row(), remove()];
+    const [intact, write] = [row(), overwrite("sent to the peers")];
     const record = Uint8Array.from([...intact.record, 0xff]);
     memory.injectRow({ ...intact, record, digest: md5Digester.md5(record) });
     const refused = await put(write);

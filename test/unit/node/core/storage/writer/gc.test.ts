@@ -334,7 +334,7 @@ describe("expiry sweep", () => {
     await sweep(DAY_MS);
     await sweep(0);
     void harness.store.store({ ...keyNamed("session"), record, hintFor: [] });
-    await harness.run();
+    await sweep(0);
     expect(data.count()).to.equal(1);
   });
 
