@@ -21,7 +21,7 @@ export class DiskLogFile implements LogFile {
     return this.#run(() => readFileSync(this.#path));
   }
 
-  write(offset: number, bytes: Uint8Array): void {
+  writeAndSync(offset: number, bytes: Uint8Array): void {
     for (let done = 0; done < bytes.length;)
       done += this.#run(() => writeSync(this.#descriptor, bytes, done, bytes.length - done, offset + done));
     try {

@@ -2,7 +2,7 @@ import { compareBytes, toLatin1 } from "../codec/bytes.ts";
 import { coreError } from "../errors.ts";
 import { InFlightMap } from "../in-flight-map.ts";
 import type { LoggedRow, ReplicaQuery, ReplicaRead, StoreResult } from "../ports/replica-store.ts";
-import type { CancelTimer, Timers } from "../ports/runtime.ts";
+import type { CancelTimer, Digester, Timers } from "../ports/runtime.ts";
 import {
   type BucketsQuery,
   matchesQuery,
@@ -10,8 +10,11 @@ import {
   type PageRead,
   type PageRow,
 } from "../ports/scan.ts";
-import { decodeRecord } from "../version/codec.ts";
+import { decodeRecord, encodeRecord } from "../version/codec.ts";
 import { visibleLifetimes } from "../version/kind.ts";
+import { hasDot } from "../version/record.ts";
+import { attachSuperseded } from "../version/superseded.ts";
+import { covers } from "../version/vector-clock.ts";
 import { indexKeyOf } from "./bucket-index.ts";
 import { NO_DIGEST } from "./reader/page.ts";
 import { decodeRecordKey, sameKey } from "./rows.ts";
@@ -33,7 +36,7 @@ const timedOut = coreError("storage_lost", WRITE_TIMED_OUT);
  * has the rows that are acknowledged but not there yet, and asks the writer to apply them.
  *
  * Invariant: every read sees every write that was acknowledged before it began. Gets and listings add the logged rows
- * to what they have read, with the functions below. Retries and repairs wait for `applied`.
+ * to what they have read, with the functions below. Repairs wait for `applied`.
  */
 export class LoggedRows {
   readonly #timers: Timers;
@@ -76,7 +79,12 @@ export class LoggedRows {
       key,
       earlier === undefined
         ? row
-        : { ...row, storedDigest: earlier.storedDigest, localActor: row.localActor ?? earlier.localActor },
+        : {
+            ...row,
+            storedDigest: earlier.storedDigest,
+            localActor: row.localActor ?? earlier.localActor,
+            replaced: [...earlier.replaced, ...row.replaced],
+          },
     );
     this.#schedule(APPLY_AFTER_MS);
   }
@@ -135,7 +143,7 @@ export class LoggedRows {
 
 /**
  * Returns what `query` will read once the logged row has replaced the `stored` one. Undefined if only data.db can tell,
- * as for a retry, a damaged row or a key collision. That includes a stored row that is not the expected one, because it
+ * as for a hint, a damaged row or a key collision. That includes a stored row that is not the expected one, because it
  * may be a later one, which another read has already returned.
  */
 export function readWithLoggedRow(
@@ -149,10 +157,34 @@ export function readWithLoggedRow(
       ? stored.kind === "not_found"
       : isPlain && compareBytes(stored.digest, storedDigest) === 0;
   if (!isExpected) return undefined;
-  if (query.retry !== undefined || !sameKey(decodeRecordKey(record), query)) return undefined;
+  if (!sameKey(decodeRecordKey(record), query)) return undefined;
   if (query.want === "digest") return { kind: "found", record: undefined, digest, hintFor: [] };
   const actor = localActor ?? (isPlain ? stored.localActor : undefined) ?? "";
   return { kind: "found", record, digest, hintFor: [], localActor: actor };
+}
+
+/**
+ * Returns the read of a retry, which lists its first attempt if this node has seen that replaced (version/superseded.ts).
+ * @param current the key's record, with the logged row
+ * @param stored the retry's record from data.db, which must have been read after `current`
+ */
+export function retryWithLoggedRow(
+  { current, stored }: Readonly<Record<"current" | "stored", ReplicaRead>>,
+  { replaced }: LoggedRow,
+  { retry, want }: ReplicaQuery,
+  hash: Digester,
+): ReplicaRead {
+  if (current.kind !== "found") return current;
+  if (stored.kind === "failed" || stored.kind === "corrupt") return stored;
+  const copy = decodeRecord(current.record!);
+  const inDatabase = stored.kind === "found" ? (decodeRecord(stored.record!).superseded ?? []) : [];
+  const first = [...inDatabase, ...replaced].find(
+    (each) =>
+      each.requestHash === retry!.requestHash && covers(copy.vectorClock, each.dot) && !hasDot(copy, each),
+  );
+  const record = encodeRecord(attachSuperseded(copy, first === undefined ? [] : [first]));
+  const { localActor: _, ...read } = current;
+  return { ...read, record: want === "record" ? record : undefined, digest: hash.md5(record) };
 }
 
 /** Lists the logged rows without their records, which makes the coordinator read their keys with gets. */

@@ -61,7 +61,10 @@ export class PutMerger {
     this.#expiry.expiredBeforeMs = expiredBeforeMs;
   }
 
-  /** Returns undefined if the write is left to the writer. Only that can search its log for a retry's first attempt. */
+  /**
+   * Returns undefined if the write is left to the writer. Only that can search its log for the first attempt of a retry,
+   * which is the only write with `firstSentMs`.
+   */
   apply(write: CoordinatedWrite, row: KnownRow): CoordinateResult | undefined {
     const deps = this.#coordinationDeps;
     if (deps === undefined || write.hintFor.length > 0 || write.firstSentMs !== undefined) return undefined;

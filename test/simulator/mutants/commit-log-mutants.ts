@@ -11,7 +11,7 @@ export const COMMIT_LOG_MUTANTS: readonly Mutant[] = [
   {
     name: "logged_write_not_synced",
     breaks: "the writer acknowledges a write that it has not appended to the commit log",
-    edits: [{ file: log, search: "this.#file.write(this.#end, bytes);", replace: "" }],
+    edits: [{ file: log, search: "this.#file.writeAndSync(this.#end, bytes);", replace: "" }],
   },
   {
     name: "log_not_replayed",
@@ -146,7 +146,13 @@ export const COMMIT_LOG_MUTANTS: readonly Mutant[] = [
     name: "retry_ignores_log",
     breaks: "a retry misses that a write in the commit log has replaced its first attempt",
     script,
-    edits: [{ file: rows, search: "query.retry !== undefined || ", replace: "" }],
+    edits: [{ file: rows, search: "[...inDatabase, ...replaced]", replace: "inDatabase" }],
+  },
+  {
+    name: "retry_sees_only_log",
+    breaks: "a retry of a logged key misses that an earlier write has replaced its first attempt",
+    script,
+    edits: [{ file: rows, search: "[...inDatabase, ...replaced]", replace: "replaced" }],
   },
   {
     name: "logged_row_loses_actor",

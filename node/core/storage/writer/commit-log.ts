@@ -98,7 +98,7 @@ export class CommitLog {
     );
     const end = toNextBlock(this.#end + bytes.length);
     this.#usedBytes = Math.max(this.#usedBytes, end);
-    this.#file.write(this.#end, bytes);
+    this.#file.writeAndSync(this.#end, bytes);
     this.#end = end;
     this.#entries.push(...entries);
   }
@@ -126,7 +126,7 @@ export class CommitLog {
    */
   eraseApplied(): void {
     if (this.#usedBytes <= this.#end) return;
-    this.#file.write(this.#end, new Uint8Array(this.#usedBytes - this.#end));
+    this.#file.writeAndSync(this.#end, new Uint8Array(this.#usedBytes - this.#end));
     this.#usedBytes = this.#end;
   }
 }

@@ -28,7 +28,7 @@ export class SimulatedLogFile implements LogFile {
     return this.#deps.disk.data.log.slice();
   }
 
-  write(offset: number, bytes: Uint8Array): void {
+  writeAndSync(offset: number, bytes: Uint8Array): void {
     const { disk, thread, random, hooks, hash } = this.#deps;
     const write = { offset, bytes: bytes.slice() };
     const [group] = readGroups(write.bytes, hash).groups;
@@ -69,7 +69,7 @@ export class MemoryLogFile implements LogFile {
     return this.bytes.slice();
   }
 
-  write(offset: number, bytes: Uint8Array): void {
+  writeAndSync(offset: number, bytes: Uint8Array): void {
     if (this.failure !== undefined) throw this.failure;
     this.bytes = overwritten(this.bytes, offset, bytes);
   }

@@ -152,13 +152,16 @@ describe("the commit log", () => {
     expect(node.store.opened().ballotBound).to.deep.equal(bound);
   });
 
-  it("lets a retry find its first attempt, which a logged write has replaced", async () => {
-    const request = { requestId: "retried", firstSentMs: coordinator.ports.clock.wallMs() };
-    await put("retried", request);
-    await put("later");
-    await put("retried", { ...request, attempt: 2 });
-    expect(await client.values()).to.deep.equal(["later"]);
-  });
+  for (const isApplied of [false, true])
+    it(`lets a retry find its first attempt, which a write in ${isApplied ? "data.db" : "the log"} has replaced`, async () => {
+      const request = { requestId: "retried", firstSentMs: coordinator.ports.clock.wallMs() };
+      await put("retried", request);
+      await put("later");
+      if (isApplied) await cluster.settle();
+      await put("latest");
+      await put("retried", { ...request, attempt: 2 });
+      expect(await client.values()).to.deep.equal(["latest"]);
+    });
 
   it("lets each coordinator keep its actor", async () => {
     for (let i = 0; i < 12; i++) await put(`v${i}`, {}, client, client.owners[i % 3]);

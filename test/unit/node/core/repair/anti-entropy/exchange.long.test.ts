@@ -154,6 +154,7 @@ describe("an anti-entropy exchange", () => {
     const { cluster, a, b } = await startReplicas(2);
     await a.put(["x", "y"], "value");
     await a.copyTo(b, ["x", "y"]);
+    await cluster.settle();
     // The row disappears but is still included in its leaf hash. Once the row is written again, the leaf
     // includes it twice.
     b.loseRow("x");
@@ -281,10 +282,12 @@ describe("an anti-entropy exchange", () => {
     expect(pulled!.reason).to.include("disk write timed out");
     resumeWriter();
     await compareNow(cluster, a);
+    await cluster.settle();
     // The row disappears but is still included in its leaf hash. Once the row is written again, the leaf
     // includes it twice.
     b.loseRow("x");
     await a.copyTo(b, ["x"]);
+    await cluster.settle();
     b.stallWriter();
     const [rebuilding] = await compareNow(cluster, b, 600_000);
     expect(rebuilding!.durationMs).to.be.greaterThan(WRITE_TIMEOUT_MS);

@@ -110,6 +110,7 @@ describe("misplaced data cleanup", () => {
       const row = { position: keyNamed(name).position, record: departed.record(name)!, hintFor: [] };
       await cluster.run(full.store.store(row));
     }
+    await cluster.settle();
     full.stallWriter();
     await cluster.install(rings.ended);
     await cluster.advance(120_000);
