@@ -77,6 +77,7 @@ const FILES = [
   "access.json",
   "ack-log.json",
   "ballast",
+  "data.db-log",
   "lock.db",
   "node.json",
   "ring-copy.json",
