@@ -96,7 +96,7 @@ const program = new Command("npm run bench --")
     "after",
     `
 Requires Linux and Go. A database is installed under .local/peers on first use: etcd is built from source,
-Cassandra requires Java 17, Maven and 8 GiB of memory, and the others require micromamba.
+the others require micromamba, and Cassandra also requires Maven and 8 GiB of memory.
 
 If a step fails, the run continues, lists it in the report, and exits with 1.`,
   );

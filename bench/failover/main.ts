@@ -111,7 +111,7 @@ const program = new Command("npm run bench:failover --")
   .description(
     `Sends ${RATE} requests per second and consistency level to five nodes of each system in turn, while nodes fail. ` +
       "A measurement that the machine disturbs is repeated. Requires Linux, " +
-      "Go, nftables, and root or user namespaces. Cassandra also requires Java 17, Maven and 10 GiB of memory. " +
+      "Go, nftables, and root or user namespaces. Cassandra also requires Maven, micromamba and 10 GiB of memory. " +
       "bench/README.md describes the method.",
   )
   .addOption(choice("--systems <name...>", "the systems to measure", SUBJECTS))

@@ -35,7 +35,7 @@ export const cassandra = (hosts: readonly string[]): Peer => ({
         `-Dlogback.configurationFile=${dataDir}/logback.xml`,
       ];
       const program = ["-cp", join(installDir, "jars/*"), "org.apache.cassandra.service.CassandraDaemon"];
-      return { dataDir, command: ["java", `@${JAVA_OPTIONS}`, ...options, ...program] };
+      return { dataDir, command: [join(installDir, "bin/java"), `@${JAVA_OPTIONS}`, ...options, ...program] };
     }),
 });
 

@@ -25,10 +25,10 @@ install_etcd() {
   CGO_ENABLED=0 go build -trimpath -o etcd go.etcd.io/etcd/server/v3
 }
 
+# Cassandra 5.0 does not start on a Java newer than 17, so it gets its own.
 install_cassandra() {
-  need java "version 17; on Debian: apt-get install openjdk-17-jre-headless"
   need mvn "on Debian: apt-get install maven"
-  mkdir "$home"
+  install_from_conda openjdk=17.0.18
   cat >"$home/pom.xml" <<END
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
@@ -49,13 +49,13 @@ END
     -DincludeScope=runtime "-DoutputDirectory=$home/jars"
 }
 
-# install_from_conda PACKAGE
+# install_from_conda PACKAGE=VERSION
 install_from_conda() {
   need micromamba https://mamba.readthedocs.io
-  micromamba create --yes --quiet --prefix "$home" --override-channels --channel conda-forge "$1=$version"
+  micromamba create --yes --quiet --prefix "$home" --override-channels --channel conda-forge "$1"
 }
-install_redis() { install_from_conda redis-server; }
-install_valkey() { install_from_conda valkey-server; }
+install_redis() { install_from_conda "redis-server=$version"; }
+install_valkey() { install_from_conda "valkey-server=$version"; }
 
 mkdir -p "$peers"
 if [ ! -d "$home" ]; then
