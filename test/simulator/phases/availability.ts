@@ -23,6 +23,8 @@ import { reconnect, removeLimits } from "./settle.ts";
 
 /** Exceeds the documented 3 s that it takes to detect an unresponsive node. */
 const DETECTION_MS = 4_000;
+/** Exceeds the 1 s between a node's checks of a recovering peer. */
+const RECOVERY_NEWS_MS = 2_000;
 const MAX_STEP_MS = 20_000;
 const POLL_MS = 250;
 const KEYS_PER_OUTAGE = 16;
@@ -53,12 +55,14 @@ interface AcknowledgedPut {
 /**
  * The availability invariant: once failure detection has settled, a put with default quorums does not fail as
  * long as the receiving node can reach W writable members. The same holds for a delete with a context, for a
- * get with R reachable members, and for a renewal with both. Those two need `pr=0` if no owner may be among them.
+ * get with R reachable members that are not recovering, and for a renewal with both. Those two need `pr=0` if no
+ * owner may be among them.
  *
  * The faults of the main phase overlap and end within seconds, so no request can be required to succeed
  * there. Here one outage at a time starts at some step of a ring change and lasts until all requests have
- * finished. The check uses only the injected faults, the member list and the response. Afterwards the change
- * is completed or canceled, and every acknowledged put must remain on W nodes until W owners have it.
+ * finished. The check uses only the injected faults, the member list, each member's own word that it is
+ * recovering, and the response. Afterwards the change is completed or canceled, every recovery must end, and every
+ * acknowledged put must remain on W nodes until W owners have it.
  */
 export async function checkAvailability(cluster: Cluster): Promise<void> {
   await removeLimits(cluster, { keepsDistances: true });
@@ -67,8 +71,7 @@ export async function checkAvailability(cluster: Cluster): Promise<void> {
     await reconnect(cluster);
     if (cluster.changesRing) await advanceRingChange(cluster, `outage-${round}`, random.fork("change"));
     const outage = generateOutage(cluster, random.fork("outage"));
-    outage.begin();
-    await cluster.loop.runUntil(cluster.loop.nowMs + DETECTION_MS);
+    await outage.begin();
     const acknowledged: AcknowledgedPut[] = [];
     let running = KEYS_PER_OUTAGE;
     for (let i = 0; i < KEYS_PER_OUTAGE; i++) {
@@ -158,7 +161,9 @@ async function exerciseKey(
   // A ring change can continue during the request, so an owner must be reachable before and after it.
   const keepsOwner = cluster.hostsByActiveRing().every(({ node }) => {
     const { writeSets } = node!.ring.routes(partitionOf(position, cluster.scenario.partitions));
-    return writeSets.every(({ owners }) => owners.some((id) => outage.canReach(host.id, id)));
+    return writeSets.every(({ owners }) =>
+      owners.some((id) => outage.canReach(host.id, id) && outage.isIntact(id)),
+    );
   });
   const reading = { ...common, options: { ...DEFAULTS, pr: keepsOwner ? undefined : 0 } };
   await send("get", { r, w: 0 }, (node) => execute(node, { op: "get", ...reading }));
@@ -174,8 +179,8 @@ async function exerciseKey(
 }
 
 /**
- * C5: a conditional put succeeds if the node reaches a majority of the owners, in each replica set, that are writable
- * and reach each other.
+ * C5: a conditional put succeeds if the node reaches a majority of the owners, in each replica set, that are writable,
+ * are not recovering, and reach each other.
  */
 async function createKey(
   cluster: Cluster,
@@ -189,7 +194,9 @@ async function createKey(
   const { partitions, readQuorum, writeQuorum } = cluster.scenario;
   const { ring } = host.node!;
   const { writeSets, writeOwners } = ring.routes(partitionOf(positionOf(common, simulatedHash), partitions));
-  const reachable = writeOwners.filter((id) => outage.canReach(host.id, id) && outage.isWritable(id));
+  const reachable = writeOwners.filter(
+    (id) => outage.canReach(host.id, id) && outage.isWritable(id) && outage.isIntact(id),
+  );
   const voters = reachable.filter((id) => reachable.every((other) => outage.canReach(id, other)));
   const hasMajority = writeSets.every(({ owners }) => {
     const needed = Math.min(
@@ -242,7 +249,8 @@ async function request<T extends { kind: string }>(
       : [];
     if (sets.some(({ owners }) => owners.filter((id) => writable.includes(id)).length < needs.w))
       return false;
-    return ids.includes(host.id) && reachable.length >= needs.r && writable.length >= needs.w;
+    const readable = reachable.filter(outage.isIntact);
+    return ids.includes(host.id) && readable.length >= needs.r && writable.length >= needs.w;
   };
   const hadQuorum = hasQuorum();
   const phase = host.node!.ring.current()!.change?.phase ?? "settled";
@@ -263,14 +271,16 @@ async function request<T extends { kind: string }>(
 }
 
 /**
- * Waits until the ring is settled and W owners have each put. Until then, W nodes must have it at all times.
+ * Waits until the ring is settled, no member is recovering, and W owners have each put. Until then, W nodes must have
+ * it at all times.
  */
 async function checkHandoff(cluster: Cluster, puts: readonly AcknowledgedPut[]): Promise<void> {
   const { loop, hosts, scenario } = cluster;
   const deadlineMs = loop.nowMs + convergenceLimitMs(scenario);
   for (; cluster.violations.length === 0; await loop.runUntil(loop.nowMs + POLL_MS)) {
     const [latest, outdated] = cluster.hostsByActiveRing();
-    let isDone = outdated === undefined && latestRing(cluster)!.change === null;
+    let isDone =
+      outdated === undefined && latestRing(cluster)!.change === null && !cluster.members.some(isRecovering);
     for (const put of puts) {
       const partition = partitionOf(put.position, scenario.partitions);
       const { owners } = latest!.node!.ring.preferenceList(partition);
@@ -291,8 +301,15 @@ async function checkHandoff(cluster: Cluster, puts: readonly AcknowledgedPut[]):
     }
     if (isDone) return;
     if (loop.nowMs > deadlineMs)
-      return cluster.reportViolation("not_converged", "the ring did not settle after the outage");
+      return cluster.reportViolation(
+        "not_converged",
+        "a ring change or a recovery did not end after the outage",
+      );
   }
+}
+
+function isRecovering({ node }: SimulatedHost): boolean {
+  return node?.recovery.isRecovering === true;
 }
 
 function holds(file: DatabaseFile, { position }: AcknowledgedPut): boolean {
@@ -306,10 +323,13 @@ function holds(file: DatabaseFile, { position }: AcknowledgedPut): boolean {
  */
 export interface Outage {
   readonly description: string;
-  readonly begin: () => void;
+  /** Resolves when the nodes have had the time to detect the faults. */
+  readonly begin: () => Promise<void>;
   readonly end: () => void;
   readonly canReach: (from: NodeId, to: NodeId) => boolean;
   readonly isWritable: (node: NodeId) => boolean;
+  /** False for a node whose recovery the outage has interrupted, as can happen to one that has just joined. */
+  readonly isIntact: (node: NodeId) => boolean;
 }
 
 /**
@@ -317,7 +337,7 @@ export interface Outage {
  * combination.
  */
 function generateOutage(cluster: Cluster, random: SeededRandom): Outage {
-  const { hosts, network, scenario } = cluster;
+  const { hosts, loop, network, scenario } = cluster;
   const ids = hosts.map(({ id }) => id);
   const sideCount = random.pick([1, 2, 2, 3]);
   const sides = new Map(ids.map((id) => [id, random.below(sideCount)]));
@@ -334,9 +354,10 @@ function generateOutage(cluster: Cluster, random: SeededRandom): Outage {
   const pairs = ids.flatMap((a, i) => ids.slice(i + 1).map((b) => [a, b] as const));
   const cut = pairs.filter(([a, b]) => sides.get(a) !== sides.get(b) || random.chance(brokenLinkRatio));
   const shortIds = (nodes: readonly NodeId[]): string => nodes.map((id) => id.slice(-2)).join("-");
+  let recovering = hosts.filter(isRecovering);
   return {
     description: `dead [${shortIds(dead)}], full [${shortIds(full)}], cut [${cut.map(shortIds).join(" ")}]`,
-    begin() {
+    async begin() {
       for (const [a, b] of cut) {
         network.block(a, b);
         network.block(b, a);
@@ -344,6 +365,10 @@ function generateOutage(cluster: Cluster, random: SeededRandom): Outage {
       for (const id of full) cluster.host(id).setReadOnly(true);
       cluster.recordDisruption("crash", dead);
       for (const id of dead) cluster.host(id).crash(random.pick(["kill", "power"]));
+      const detectedMs = loop.nowMs + DETECTION_MS;
+      await loop.runUntil(detectedMs - RECOVERY_NEWS_MS);
+      recovering = recovering.filter(isRecovering);
+      await loop.runUntil(detectedMs);
     },
     end() {
       network.heal();
@@ -353,5 +378,6 @@ function generateOutage(cluster: Cluster, random: SeededRandom): Outage {
     canReach: (from, to) =>
       from === to || (!dead.includes(to) && !cut.some((pair) => pair.includes(from) && pair.includes(to))),
     isWritable: (node) => !full.includes(node),
+    isIntact: (node) => !recovering.some(({ id }) => id === node),
   };
 }
