@@ -2,7 +2,7 @@ import { join } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { format } from "prettier";
 import { BENCH_PORT_OFFSET, type ClusterOptions, prepareCheckout, startCluster } from "./cluster.ts";
-import { compare, type Plan } from "./comparison.ts";
+import { compare, type Comparison, type Plan } from "./comparison.ts";
 import { buildGenerator } from "./generator.ts";
 import { comparePaired, QUIET_NODES } from "./paired.ts";
 import { cassandra } from "./peers/cassandra.ts";
@@ -86,7 +86,7 @@ const program = new Command("npm run bench --")
   .addOption(
     new Option(
       "--publish",
-      `compare with etcd and Cassandra, replace ${RESULTS}, and update the chart and tables; requires a clean commit`,
+      `compare with etcd and Cassandra twice, replace ${RESULTS}, and update the chart and tables; requires a clean commit`,
     )
       .conflicts("commit")
       .implies({ peer: ["cassandra", "etcd"] }),
@@ -125,11 +125,18 @@ async function main(options: Options): Promise<void> {
       await withSystems(starts, (systems, interrupted) => comparePaired(systems, plan, interrupted)),
     );
   }
-  const comparison = await withSystems(starts, (systems, interrupted) => compare(systems, plan, interrupted));
-  if (options.publish) await publish(RESULTS, comparison);
-  if (options.output === "json") console.log(JSON.stringify(comparison));
-  else await print(markdownReport(comparison));
-  if (comparison.problems.length > 0) process.exitCode = 1;
+  const run = async (): Promise<Comparison> => {
+    const comparison = await withSystems(starts, (systems, interrupted) =>
+      compare(systems, plan, interrupted),
+    );
+    if (options.output === "json") console.log(JSON.stringify(comparison));
+    else await print(markdownReport(comparison));
+    if (comparison.problems.length > 0) process.exitCode = 1;
+    return comparison;
+  };
+  const first = await run();
+  // Two starts of the same systems differ by more than the rounds of one.
+  if (options.publish) await publish(RESULTS, [first, await run()]);
 }
 
 async function print(markdown: string): Promise<void> {

@@ -2,7 +2,6 @@ import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { format, resolveConfig } from "prettier";
 import { bulkReport, type BulkResult } from "./bulk/report.ts";
-import type { Comparison } from "./comparison.ts";
 import { describeFailoverRun, failoverChart, failoverReport } from "./failover/report.ts";
 import type { FailoverResults } from "./failover/summary.ts";
 import { overloadChart } from "./overload/chart.ts";
@@ -12,6 +11,7 @@ import {
   markdownOverview,
   markdownReport,
   replaceGeneratedSection,
+  type Runs,
   svgChart,
 } from "./report.ts";
 import { describeScaleRuns, scaleCharts, scaleReport, type ScaleResults } from "./scale/report.ts";
@@ -38,12 +38,12 @@ export function assertImageNodeVersion(): void {
 /** What each file of results generates. */
 const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
   [RESULTS]: (json) => {
-    const comparison = JSON.parse(json) as Comparison;
+    const runs = JSON.parse(json) as Runs;
     return [
-      { path: "README.md", section: "overview", text: markdownOverview(comparison) },
-      { path: PAGE, section: "results", text: markdownLatencies(comparison) },
-      { path: TABLES, section: "results", text: markdownReport(comparison) },
-      { path: "docs/pictures/benchmark.svg", text: svgChart(comparison) },
+      { path: "README.md", section: "overview", text: markdownOverview(runs) },
+      { path: PAGE, section: "results", text: markdownLatencies(runs) },
+      { path: TABLES, section: "results", text: markdownReport(runs[0]) },
+      { path: "docs/pictures/benchmark.svg", text: svgChart(runs) },
     ];
   },
   [FAILOVER_RESULTS]: (json) => {
@@ -88,7 +88,7 @@ interface Output {
 /** Replaces a whole file of results, so that no chart or table mixes runs, and regenerates those. */
 export async function publish(
   file: string,
-  results: Comparison | FailoverResults | BulkResult | OverloadResults | ScaleResults,
+  results: Runs | FailoverResults | BulkResult | OverloadResults | ScaleResults,
 ): Promise<void> {
   write(file, await formatFile(file, JSON.stringify(results)));
   await writeGeneratedFiles([file]);

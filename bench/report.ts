@@ -2,7 +2,7 @@ import { type Attempt, type Comparison, outcomeOf, type Rounds, type Row } from 
 import { disturbancesOf } from "./disturbance.ts";
 import { WARM_SHARE } from "./jit.ts";
 import { median } from "./median.ts";
-import { WORKLOADS } from "./workloads.ts";
+import { type Workload, WORKLOADS } from "./workloads.ts";
 
 /** Summarizes a comparison, and formats it as Markdown and as an SVG chart. */
 
@@ -61,47 +61,70 @@ function describeComparison({ date, machine, systems: [own, ...others] }: Compar
   return `${describeRun({ date, machine, version: own!.version })} The other systems were ${versions}.`;
 }
 
+/** Runs of the same plan on the same systems, each on new clusters. */
+export type Runs = readonly [Comparison, ...Comparison[]];
+
+/** The rows of all runs that have this row's workload, system and level. */
+function rowsLike(runs: Runs, workload: Workload, { system, level }: Row): Row[] {
+  return runs
+    .flatMap(({ results }) => results.find((result) => result.workload === workload)?.rows ?? [])
+    .filter((row) => row.system === system && row.level === level);
+}
+
+/** The range of the runs' medians. A run without a figure is named beside it. */
+function formatMedians(runs: readonly Rounds[], measure: Measure): string {
+  const summaries = runs.map((rounds) => summarize(rounds, measure));
+  const medians = summaries.flatMap((summary) => (typeof summary === "string" ? [] : summary[0]));
+  const ends = medians.length === 0 ? [] : [Math.min(...medians), Math.max(...medians)];
+  const range = [...new Set(ends.map(formatFigure))].join("–");
+  const reasons = new Set(summaries.filter((summary) => typeof summary === "string"));
+  return [range, ...reasons].filter(Boolean).join(", ") || "–";
+}
+
 /** A table of capacities, with a row per workload and a column per system and level. */
-export function markdownOverview(comparison: Comparison): string {
-  const { results } = comparison;
+export function markdownOverview(runs: Runs): string {
+  const { results } = runs[0];
   const columns = results[0]!.rows;
   const lines = results.map(({ workload, rows }) => {
     const cells = columns.map(({ system, level }) => {
       const own = rows.filter((row) => row.system === system);
       // A workload to which the levels do not apply has one row for all of them.
-      const rounds = (own.find((row) => row.level === level) ?? own[0])?.saturated;
-      if (rounds === undefined) return "–";
-      const failed = failedIn(rounds);
-      return formatMedian(rounds, throughputOf) + (failed === 0 ? "" : ` (${formatInteger(failed)} failed)`);
+      const row = own.find((each) => each.level === level) ?? own[0];
+      if (row === undefined) return "–";
+      const rounds = rowsLike(runs, workload, row).map(({ saturated }) => saturated);
+      const failed = failedIn(rounds.flat());
+      return formatMedians(rounds, throughputOf) + (failed === 0 ? "" : ` (${formatInteger(failed)} failed)`);
     });
     return [WORKLOADS[workload].title, ...cells];
   });
-  return [
-    markdownTable(["Requests per second", ...columns.map(labelOf)], lines, 1),
-    "",
-    describeComparison(comparison),
-  ].join("\n");
+  const table = markdownTable(["Requests per second", ...columns.map(labelOf)], lines, 1);
+  return `${table}\n\n${describeComparison(runs[0])}`;
 }
 
 /** A table of the medians of gets and puts, at the fixed rate and alone, with a column per system and level. */
-export function markdownLatencies(comparison: Comparison): string {
-  const measures: [string, Measure][] = [
-    ["p50", ({ p50Ms }) => p50Ms],
-    ["p99", ({ p99Ms }) => p99Ms],
-    ["CPU time", cpuMsOf],
+export function markdownLatencies(runs: Runs): string {
+  const measures: [string, "fixedRate" | "alone", Measure][] = [
+    [", p50", "fixedRate", ({ p50Ms }) => p50Ms],
+    [", p99", "fixedRate", ({ p99Ms }) => p99Ms],
+    [", CPU time", "fixedRate", cpuMsOf],
+    [" alone, p50", "alone", ({ p50Ms }) => p50Ms],
   ];
-  const results = comparison.results.filter(({ workload }) => workload in LATENCY_WORKLOADS);
-  const lines = results.flatMap(({ workload, rows }) => [
-    ...measures.map(([name, measure]) => [
-      `${LATENCY_WORKLOADS[workload]}, ${name}`,
-      ...rows.map(({ fixedRate }) => formatMedian(fixedRate, measure)),
+  const results = runs[0].results.filter(({ workload }) => workload in LATENCY_WORKLOADS);
+  const lines = results.flatMap(({ workload, rows }) =>
+    measures.map(([name, load, measure]) => [
+      `${LATENCY_WORKLOADS[workload]}${name}`,
+      ...rows.map((row) =>
+        formatMedians(
+          rowsLike(runs, workload, row)
+            .map((each) => each[load])
+            .filter((rounds) => rounds !== undefined),
+          measure,
+        ),
+      ),
     ]),
-    ...(rows.some(({ alone }) => alone !== undefined)
-      ? [[`${LATENCY_WORKLOADS[workload]} alone, p50`, ...rows.map((row) => formatAlone(row, "p50Ms"))]]
-      : []),
-  ]);
+  );
   const table = markdownTable(["Milliseconds", ...results[0]!.rows.map(labelOf)], lines, 1);
-  return `${table}\n\n${describeComparison(comparison)}`;
+  return `${table}\n\n${describeComparison(runs[0])}`;
 }
 
 const LATENCY_WORKLOADS: Readonly<Record<string, string>> = { "uniform-get": "Get", overwrite: "Put" };
@@ -193,8 +216,16 @@ export const CHART_STYLE = `
       .baseline { fill: #59636e }
     }`;
 
-/** A group of bars per workload, on one scale. */
-export function svgChart({ date, machine, systems, results }: Comparison): string {
+/** A group of bars per workload, on one scale. A bar summarizes the rounds of all runs. */
+export function svgChart(runs: Runs): string {
+  const [{ date, machine, systems }] = runs;
+  const results = runs[0].results.map(({ workload, rows }) => ({
+    workload,
+    rows: rows.map((row) => ({
+      ...row,
+      saturated: rowsLike(runs, workload, row).flatMap(({ saturated }) => saturated),
+    })),
+  }));
   const { width, top, barLeft, barWidth, barHeight, barGap, groupGap } = CHART;
   const summaries = results.flatMap(({ rows }) => rows.map((row) => summarize(row.saturated, throughputOf)));
   const max = Math.max(...summaries.map((summary) => (typeof summary === "string" ? 0 : summary[2])));

@@ -68,12 +68,24 @@ describe("benchmark report", () => {
     expect(markdownReport(comparison)).to.include(
       "| Cassandra, QUORUM | disturbed | disturbed | error | error | error |",
     );
-    expect(markdownOverview(comparison)).to.include("| Put, new key | 1,000 (7 failed) | disturbed |");
-    expect(svgChart(comparison)).to.include(">disturbed<").and.not.to.include('class="baseline"');
+    expect(markdownOverview([comparison])).to.include("| Put, new key | 1,000 (7 failed) | disturbed |");
+    expect(svgChart([comparison]))
+      .to.include(">disturbed<")
+      .and.not.to.include('class="baseline"');
   });
 
-  it("draws bars in proportion to the capacities", () => {
-    const chart = svgChart(comparisonOf([[attempt(1_500)]], [[attempt(500)]]));
+  it("gives the range of two runs, and says if one of them has no figure", () => {
+    const runs = [
+      comparisonOf([[attempt(1_500)]], [[attempt(500)]]),
+      comparisonOf([[attempt(1_200)]], [[STOLEN]]),
+    ];
+    expect(markdownOverview(runs)).to.include("| Put, new key | 1,200–1,500 | 500, disturbed |");
+  });
+
+  it("draws bars in proportion to the median capacities of all runs", () => {
+    const chart = svgChart(
+      [900, 2_100].map((capacity) => comparisonOf([[attempt(capacity)]], [[attempt(500)]])),
+    );
     const widths = [...chart.matchAll(/class="(?:bar|baseline)".* width="(\d+)"/g)].map(([, w]) => Number(w));
     expect(widths[0]! / widths[1]!).to.equal(3);
   });
