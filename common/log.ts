@@ -213,9 +213,11 @@ export function openProcessLog({ program, level, base }: ProcessLogOptions): Pro
   process.on("unhandledRejection", onUncaught);
   // By default, Node.js writes warnings to stderr as plain text and blocks until they are read.
   process.removeAllListeners("warning");
-  process.on("warning", (warning) =>
-    log({ level: "warn", event: "runtime_warning", message: `Node.js warning: ${warning.message}`, warning }),
-  );
+  process.on("warning", (warning) => {
+    // Which of Node.js's features the program uses is nothing that its user can change.
+    if (warning.name === "ExperimentalWarning") return;
+    log({ level: "warn", event: "runtime_warning", message: `Node.js warning: ${warning.message}`, warning });
+  });
   return { log, linesDropped: () => output.dropped, fatal };
 }
 

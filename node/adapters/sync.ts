@@ -7,7 +7,7 @@ import { getEnvironmentData, setEnvironmentData } from "node:worker_threads";
  *
  * Invariant: a failed sync ends the process at once. Linux reports a failed writeback once and marks its pages clean, so
  * a later sync succeeds although they never reached the disk. The WAL may then have their only copy. The next start
- * writes it again (sqlite/wal.ts), and SQLite repeats its whole checkpoint.
+ * drops those pages (sqlite/page-cache.ts), and SQLite repeats its whole checkpoint.
  */
 
 const LOG_FIELDS = "dynamokv log fields";

@@ -120,6 +120,9 @@ describe("a node whose disk fails", function () {
     disk.growPool();
     await putKeys("recovered", 50, 32 * KIB);
     const exit = await node.terminate();
+    // This start repeats the checkpoint while the failed pages are still cached, and its shutdown deletes the WAL.
+    await start();
+    await node.terminate();
     disk.remount();
     await start();
     await expectNothingLost();
@@ -127,28 +130,38 @@ describe("a node whose disk fails", function () {
     expect(logged("sync_failed").join()).to.include(inDataDir("data.db"));
   });
 
-  it("loses no put after a restart that finds a failed commit in the page cache", async () => {
-    disk = new ThinDisk(node.dataDir);
-    await start();
-    await putKeys("early", 8, KIB);
-    // After the checkpoint of an idle node, the first sync to fail is that of the next commit.
-    await sleep(1_000);
-    disk.exhaustPool();
-    await putKeys("failed", 1, 900 * KIB);
-    expect(acknowledged.size).to.equal(8);
-    await node.terminate("SIGKILL");
-    disk.growPool();
+  for (const [file, method, bytes] of [
+    ["data.db-wal", "putBlind", 900 * KIB],
+    ["data.db-log", "put", 32 * KIB],
+  ] as const)
+    it(`loses no put after a restart that finds a failed commit of ${file} in the page cache`, async () => {
+      /** Returns how many of 20 puts are acknowledged before one fails. */
+      const putInTurn = async (prefix: string): Promise<number> => {
+        const before = acknowledged.size;
+        for (let i = 0; i < 20 && acknowledged.size === before + i; i++)
+          await putKeys(`${prefix}-${i}`, 1, bytes, method);
+        return acknowledged.size - before;
+      };
+      disk = new ThinDisk(node.dataDir);
+      await start();
+      await putKeys("early", 8, KIB, method);
+      // After the checkpoint of an idle node, the first sync to fail is that of the next commit.
+      await sleep(1_000);
+      disk.exhaustPool();
+      expect(await putInTurn("failing"), "puts before the first failure").to.be.below(20);
+      expect(logged("sync_failed").join()).to.include(inDataDir(method === "put" ? file : "data.db"));
+      await node.terminate("SIGKILL");
+      disk.growPool();
 
-    const reader = holdWal();
-    await start();
-    await putKeys("late", 50, KIB);
-    expect(acknowledged.size).to.equal(58);
-    await node.terminate("SIGKILL");
-    reader.close();
-    disk.remount();
-    await start();
-    await expectNothingLost();
-  });
+      await start();
+      const reader = holdWal();
+      expect(await putInTurn("late")).to.equal(20);
+      await node.terminate("SIGKILL");
+      reader.close();
+      disk.remount();
+      await start();
+      await expectNothingLost();
+    });
 
   /** Until the result is closed, no checkpoint of data.db copies a later commit, so the WAL does not restart. */
   function holdWal(): Sqlite.Database {

@@ -78,14 +78,13 @@ describe("benchmark report", () => {
     const runs = [
       comparisonOf([[attempt(1_500)]], [[attempt(500)]]),
       comparisonOf([[attempt(1_200)]], [[STOLEN]]),
-    ];
+    ] as const;
     expect(markdownOverview(runs)).to.include("| Put, new key | 1,200–1,500 | 500, disturbed |");
   });
 
   it("draws bars in proportion to the median capacities of all runs", () => {
-    const chart = svgChart(
-      [900, 2_100].map((capacity) => comparisonOf([[attempt(capacity)]], [[attempt(500)]])),
-    );
+    const runOf = (capacity: number) => comparisonOf([[attempt(capacity)]], [[attempt(500)]]);
+    const chart = svgChart([runOf(900), runOf(2_100)]);
     const widths = [...chart.matchAll(/class="(?:bar|baseline)".* width="(\d+)"/g)].map(([, w]) => Number(w));
     expect(widths[0]! / widths[1]!).to.equal(3);
   });
