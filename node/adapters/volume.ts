@@ -35,7 +35,7 @@ import {
 } from "./sqlite/data-dir.ts";
 import { spaceOf } from "./sqlite/disk-space.ts";
 import { FileCheck } from "./sqlite/file-check.ts";
-import { dropPagesOfCrash } from "./sqlite/page-cache.ts";
+import { dropSuspectPages } from "./sqlite/page-cache.ts";
 import { requireSalvageable, salvageDatabase } from "./sqlite/salvage.ts";
 import { FAILING_DISK_ADVICE, salvageAdvice } from "./sqlite/schema.ts";
 import { startStorage, type Storage, type StorageOptions } from "./sqlite/threads.ts";
@@ -88,7 +88,7 @@ export class Volume {
   ): Promise<{ storage: Storage; ringStore: RingStore; corruptRows: readonly Uint8Array[] }> {
     const { data, ballast } = storageFiles(this.#dataDir);
     try {
-      await dropPagesOfCrash(this.#dataDir);
+      await dropSuspectPages(this.#dataDir);
       for (const database of DATABASES) await this.#salvageIfRequested(database, log);
       // SQLite takes even a file of one byte for a new database.
       const isDataLost = (statSync(data, { throwIfNoEntry: false })?.size ?? 0) < PAGE_BYTES;

@@ -1,6 +1,7 @@
-import { closeSync, existsSync, fdatasyncSync, openSync } from "node:fs";
+import { existsSync } from "node:fs";
+import { open } from "node:fs/promises";
 import { abortAfterFailedSync } from "../sync.ts";
-import { storageFiles, walPath } from "./data-dir.ts";
+import { storageFiles, StorageLock, walPath } from "./data-dir.ts";
 
 declare const WebAssembly: { Memory: new (size: { initial: number }) => object };
 
@@ -8,26 +9,33 @@ declare const WebAssembly: { Memory: new (size: { initial: number }) => object }
 const DONT_NEED = 4;
 
 /**
- * If the last process did not close its databases, syncs their files and drops them from the kernel's page cache. After
- * a failed sync, that cache has pages that the disk lacks, and takes them for clean. SQLite would recover a failed
- * commit from them, and append to a WAL that has a gap on the disk. Writing such pages again does not help: ext4 then
- * reports success, but leaves their blocks marked as unwritten, so that they read as zeros once they are evicted.
+ * Syncs the files that the last process may have failed to sync, and drops them from the kernel's page cache. After a
+ * failed sync, that cache has pages that the disk lacks, and takes them for clean. SQLite would recover a failed commit
+ * from them, and append to a WAL that has a gap on the disk. Writing such pages again does not help: ext4 then reports
+ * success, but leaves their blocks marked as unwritten, so that they read as zeros once they are evicted.
  *
- * Call this before anything opens a database. Rejects with a file system error.
+ * A database without a WAL keeps its cached pages, because SQLite deletes a WAL only after it has synced the database.
+ *
+ * Call this before anything opens a database. Rejects with DatabaseError if the directory is in use, or with a file
+ * system error.
  */
-export async function dropPagesOfCrash(dataDir: string): Promise<void> {
-  const { data, commitLog, hints } = storageFiles(dataDir);
-  const wals = [data, hints].map(walPath).filter((path) => existsSync(path));
-  if (wals.length === 0) return;
-  for (const path of [...wals, data, commitLog, hints].filter((each) => existsSync(each))) {
-    const descriptor = openSync(path, "r+");
-    try {
+export async function dropSuspectPages(dataDir: string): Promise<void> {
+  const files = storageFiles(dataDir);
+  const unclosed = [files.data, files.hints].filter((path) => existsSync(walPath(path)));
+  const suspects = [files.commitLog, ...unclosed.map(walPath), ...unclosed].filter((path) =>
+    existsSync(path),
+  );
+  if (suspects.length === 0) return;
+  const lock = new StorageLock(files.lock);
+  try {
+    for (const path of suspects) {
+      await using file = await open(path, "r+");
       // The kernel drops only clean pages.
-      fdatasyncSync(descriptor);
-    } catch (error) {
-      abortAfterFailedSync(path, error);
+      await file.datasync().catch((error: unknown) => abortAfterFailedSync(path, error));
+      await dropPages(path, file.fd);
     }
-    await dropPages(path, descriptor).finally(() => closeSync(descriptor));
+  } finally {
+    lock.release();
   }
 }
 
