@@ -4,6 +4,7 @@ import { storageFiles } from "../../../node/adapters/sqlite/data-dir.ts";
 import { SqliteDatabase } from "../../../node/adapters/sqlite/database.ts";
 import { encodeUtf8 } from "../../../node/core/codec/bytes.ts";
 import { partitionOf, positionOf } from "../../../node/core/ring/ring.ts";
+import { BucketIndexWriter } from "../../../node/core/storage/bucket-index.ts";
 import { TreeWriter } from "../../../node/core/storage/merkle/tree.ts";
 import { encodeRecord } from "../../../node/core/version/codec.ts";
 import { emptyRecord, put } from "../../../node/core/version/record.ts";
@@ -27,10 +28,14 @@ export function* bulkKeys(total: number, partitions?: readonly number[]): Genera
   }
 }
 
-/** Creates a database with one value for each of these `bulkKeys`, in their order, and its Merkle tree. */
+/**
+ * Creates a database with one value for each of these `bulkKeys`, in their order, and its Merkle tree. It has its bucket
+ * index too, which a node would otherwise build with a random read per row.
+ */
 export function buildDatabase(path: string, keys: Iterable<string>, valueBytes: number): void {
   const database = new SqliteDatabase({ path, role: "write", cacheBytes: CACHE_BYTES });
   const tree = new TreeWriter(database);
+  const index = new BucketIndexWriter(database);
   const value = {
     tombstone: false,
     value: new Uint8Array(valueBytes).fill(0x78),
@@ -50,6 +55,7 @@ export function buildDatabase(path: string, keys: Iterable<string>, valueBytes: 
       put(emptyRecord({ bucket: BUCKET, key }), { seen: emptyVectorClock, dot, value }),
     );
     const [position, digest] = [positionOfKey(key), md5Digester.md5(record)];
+    index.change(undefined, { position, record }, false);
     database.write({ position, record, digest, localActor: NO_ACTOR, hintFor: [] });
     tree.recordRowChange(position, undefined, digest);
     if (rows % ROWS_PER_COMMIT > 0) continue;
