@@ -18,7 +18,8 @@ fetch() {
 fetch python python=3.15
 # The machine's own Java may need a newer C library than the image has.
 fetch java openjdk=25
-[ -d jre ] || java/lib/jvm/bin/jlink --add-modules java.se,jdk.unsupported --output jre
+# This JDK has no modules for jlink, so the runtime is a copy without the largest files that it does not need.
+[ -d jre ] || { cp -rL java/lib/jvm jre && rm jre/lib/{src.zip,ct.sym} jre/lib/server/classes_*.jsa; }
 export CGO_ENABLED=0
 go build -C "$PROJECT/examples/binding" -o "$fixtures/cart-go" cart.go
 if [ ! -f monitoring.coreos.com_prometheusrules.yaml ]; then
