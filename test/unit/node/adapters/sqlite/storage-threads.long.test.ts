@@ -186,10 +186,15 @@ describe("startStorage under load and across restarts", () => {
     raw.close();
     storage = await start();
     const { store } = storage;
-    const pass = async () => {
-      const read = await store.verifyRows({ after: undefined, maxRows: 1_000 });
+    // A step is bounded by time, so a busy machine needs several.
+    const pass = async (after?: Uint8Array): Promise<{ rowsChecked: number; invalidLeaves: number[] }> => {
+      const read = await store.verifyRows({ after, maxRows: 1_000 });
       if (read.kind === "failed") throw new Error(read.message);
-      return read;
+      const rest = read.next === undefined ? { rowsChecked: 0, invalidLeaves: [] } : await pass(read.next);
+      return {
+        rowsChecked: read.rowsChecked + rest.rowsChecked,
+        invalidLeaves: [...new Set([...read.invalidLeaves, ...rest.invalidLeaves])],
+      };
     };
     const found = await pass();
     expect([found.rowsChecked, found.invalidLeaves.length]).to.deep.equal([37, 3]);
