@@ -106,9 +106,9 @@ describe("the packed clients in a new project, with the default settings of comm
         pip install --no-compile -c "$ROOT/test/e2e/requirements.txt" fastapi httpx2==2.18.4 pytest==9.2.0 pytest-asyncio==1.5.0`);
     });
 
-    for (const aiohttp of [`aiohttp==${oldest}`, `aiohttp>${oldest}`])
+    for (const aiohttp of [`aiohttp==${oldest}`, `aiohttp>=${oldest}`])
       it(`runs the guide's fixtures and the FastAPI example's tests in pytest, beside ${aiohttp}`, () => {
-        shell(`pip install --no-compile "$(echo dynamokv-*.whl)[asyncio]" '${aiohttp}'`);
+        shell(`pip install --no-compile --upgrade "$(echo dynamokv-*.whl)[asyncio]" '${aiohttp}'`);
         const output = shell(pytest!);
         // Warnings would be counted before the "in".
         expect(output, output).to.include("4 passed in");

@@ -23,7 +23,7 @@ with DynamoClient([sys.argv[1]], timeout=30) as client:
         print(next(iter(watch)).unreadable)
     with client.changes("mail") as feed:
         print(next(page for page in feed if page.unreadable or not page.more).unreadable)
-    drain(lambda: client.keys("mail"))
+    drain(lambda: client.keys("mail", include_items=True))
     drain(lambda: client.entries("mail"))
     drain(items.range)
     drain(lambda: [items.delete_range(all=True)])

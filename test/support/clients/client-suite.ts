@@ -2,7 +2,14 @@ import { setTimeout as pause } from "node:timers/promises";
 import { expect } from "chai";
 import { SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import { terminateNodes } from "../real/node-signals.ts";
-import { errorResponse, noValue, type RecordedRequest, ScriptedServer, written } from "./scripted-server.ts";
+import {
+  errorResponse,
+  noValue,
+  oneValue,
+  type RecordedRequest,
+  ScriptedServer,
+  written,
+} from "./scripted-server.ts";
 import { until } from "../until.ts";
 import { reservePorts } from "../real/free-ports.ts";
 import { expectCode, type LocalClusterHarness } from "../real/local-cluster-harness.ts";
@@ -175,7 +182,8 @@ export function describeClientCases(harness: LocalClusterHarness, startRunner: (
     it("every attempt of a range delete is a first one, with a new stamp", async () => {
       const refused = errorResponse(409, { code: "stamp_refused", maybeApplied: false });
       const responses = [
-        noValue(),
+        // This is valid whether or not a client asks for a siblings document.
+        oneValue('{"siblings":[],"context":"none"}'),
         "hang_up",
         { ...refused, headers: { "X-Dynamo-Time-Ms": String(10 ** 13) } },
         { status: 200, body: '{"deleted":2}' },
