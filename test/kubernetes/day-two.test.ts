@@ -11,13 +11,25 @@ import { LoadPod } from "./workload/pods.ts";
 const STORAGE = { size: "1Gi", reclaimPolicy: "Delete" };
 const NEW_CLASS = "dynamokv-test-fast";
 
-/** Accepts path-style uploads over TLS. test/e2e/backup-to-s3.test.ts covers the protocol with a real server. */
+/** Keeps path-style uploads over TLS in memory. test/e2e/backup-to-s3.test.ts covers the protocol with a real server. */
 const S3_SERVER = `
   const tls = { key: process.env.PEM, cert: process.env.PEM };
-  require("https").createServer(tls, (request, response) => request.resume().on("end", () => {
-    response.statusCode = request.url.startsWith("/backups/") ? 200 : 400;
-    response.end(request.method === "GET" ? "<ListBucketResult></ListBucketResult>" : "");
-  })).listen(9000);`;
+  const objects = new Map();
+  require("https").createServer(tls, async (request, response) => {
+    const body = Buffer.concat(await request.toArray());
+    const { pathname, searchParams } = new URL(request.url, "https://s3");
+    const reply = (status, content) => response.writeHead(status).end(content);
+    if (!pathname.startsWith("/backups/")) return reply(400);
+    const key = decodeURIComponent(pathname.slice("/backups/".length));
+    if (request.method === "PUT") objects.set(key, body);
+    if (request.method === "DELETE") objects.delete(key);
+    if (request.method !== "GET") return reply(200);
+    if (objects.has(key)) return reply(200, objects.get(key));
+    if (key !== "") return reply(404, "<Error><Code>NoSuchKey</Code></Error>");
+    const keys = [...objects.keys()].filter((each) => each.startsWith(searchParams.get("prefix")));
+    const contents = keys.map((each) => "<Contents><Key>" + each + "</Key></Contents>").join("");
+    reply(200, "<ListBucketResult><IsTruncated>false</IsTruncated>" + contents + "</ListBucketResult>");
+  }).listen(9000);`;
 
 describe("kubernetes: routine operations", function () {
   this.timeout(400_000);

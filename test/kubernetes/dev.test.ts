@@ -2,6 +2,7 @@
 import { expect } from "chai";
 
 import { TestNamespace } from "../support/kubectl/test-namespace.ts";
+import { until } from "../support/kubectl/until.ts";
 
 const IMAGE = process.env["DYNAMOKV_TEST_IMAGE"]!;
 /** The memory limit for all three idle nodes plus the command that started them. */
@@ -63,7 +64,10 @@ describe("kubernetes: the image with `dynamokv dev`", function () {
       .to.have.property("members")
       .of.length(3);
     expect(await inPod("dynamokv", "get", "carts", "eve")).to.equal("milk");
-    expect(await namespace.kubectl(["logs", "kv"])).to.include("http://127.0.0.1:8081");
+    // A quorum can serve before the command has seen all nodes ready.
+    await until("the addresses are printed", 30_000, async () =>
+      (await namespace.kubectl(["logs", "kv"])).includes("http://127.0.0.1:8081") ? true : undefined,
+    );
 
     await inPod("dynamokv", "local", "stop", "node-2");
     expect(await inPod("dynamokv", "get", "carts", "eve")).to.equal("milk");
