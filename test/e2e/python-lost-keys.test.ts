@@ -23,6 +23,7 @@ with DynamoClient([sys.argv[1]], timeout=30) as client:
         print(next(iter(watch)).unreadable)
     with client.changes("mail") as feed:
         print(next(page for page in feed if page.unreadable or not page.more).unreadable)
+    print(*client.keys("mail"))
     drain(lambda: client.keys("mail", include_items=True))
     drain(lambda: client.entries("mail"))
     drain(items.range)
@@ -56,6 +57,7 @@ describe("the Python client, if the only copy of an item is corrupt", () => {
     expect(out.trim().split("\n")).to.deep.equal([
       "1",
       "1",
+      "ada",
       ...[1, 1, 1, 0, 0].map((count) => `${count} key_lost`),
     ]);
   });
