@@ -90,6 +90,10 @@ export const MAX_CHANGES_SECONDS = 2_592_000;
 /** A request ID consists of the characters 0x21 to 0x7e. */
 export const MAX_REQUEST_ID_LENGTH = 64;
 
+export const MAX_UPDATE_OPERATIONS = 100;
+/** Equals MAX_PATH_NAMES in node/core/version/document.ts. */
+export const MAX_UPDATE_PATH_NAMES = 8;
+
 /** In characters. Every context that a node issues fits within this limit. */
 export const MAX_CONTEXT_HEADER_LENGTH = 16 * 1024;
 

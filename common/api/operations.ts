@@ -1,6 +1,11 @@
 /** JSON schemas of the client API's request bodies: the operations of a batch, and of an update. */
 import { Type } from "typebox";
-import { MAX_REQUEST_ID_LENGTH, MAX_TTL_SECONDS } from "./http.ts";
+import {
+  MAX_REQUEST_ID_LENGTH,
+  MAX_TTL_SECONDS,
+  MAX_UPDATE_OPERATIONS,
+  MAX_UPDATE_PATH_NAMES,
+} from "./http.ts";
 import { closed, type Infer, time } from "./schema.ts";
 
 const keyFields = {
@@ -87,8 +92,7 @@ const unicode = Type.Refine(
   () => "must be well-formed Unicode",
 );
 const documentPath = Type.Array(unicode, {
-  // MAX_PATH_NAMES in node/core/version/document.ts.
-  maxItems: 8,
+  maxItems: MAX_UPDATE_PATH_NAMES,
   description: "The names that lead from the root to a field. Empty for the whole document.",
 });
 const members = (description: string) => Type.Array(unicode, { description });
@@ -136,7 +140,7 @@ export const UpdateRequest = Type.Object(
   {
     operations: Type.Array(UpdateOperation, {
       minItems: 1,
-      maxItems: 100,
+      maxItems: MAX_UPDATE_OPERATIONS,
       description: "No path may be a prefix of another.",
     }),
   },

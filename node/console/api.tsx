@@ -48,13 +48,15 @@ export function fetchAccessAs(credentials: Credentials): Promise<RouteResponse<"
   return request(buildRequest("access").target, { method: "GET", credentials });
 }
 
-/** Sends a PUT to the key-value API, or a DELETE if there is no body. Never rejects. */
-export function apiWrite(
-  path: string,
-  headers: Readonly<Record<string, string>>,
-  body: string | undefined,
-): Promise<object | ApiError> {
-  return request(path, body === undefined ? { method: "DELETE", headers } : { method: "PUT", headers, body });
+export interface Write {
+  readonly method: "PUT" | "POST" | "DELETE";
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body?: string;
+}
+
+/** Sends a write to the key-value API. Never rejects. */
+export function apiWrite(path: string, write: Write): Promise<object | ApiError> {
+  return request(path, write);
 }
 
 /** For requests and ring changes. `crypto.randomUUID` does not exist on a page that another machine serves without TLS. */

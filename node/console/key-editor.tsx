@@ -23,7 +23,7 @@ export function KeyEditor({ name, stored, reread }: KeyEditorProps) {
   const hasSiblings = siblings.length > 1;
   const isDocument = bucketKind(decodeName(name.bucket)) === "documents";
   const [writeTitle, editTitle] = isDocument
-    ? ["Write a document", "Replace document"]
+    ? ["Write a document", "Edit document"]
     : ["Write a value", "Edit value"];
   const [suggestion] = useState(() => suggestMergedValue(siblings));
   const saved = useStore(drafts).get(joinName(name));
@@ -150,10 +150,8 @@ export function KeyEditor({ name, stored, reread }: KeyEditorProps) {
           )}
         </p>
       )}
-      {isDocument && (
-        <p class="note">
-          This replaces or deletes the whole document, so an update made at the same moment is lost.
-        </p>
+      {isDocument && isDeleting && (
+        <p class="note">This deletes the whole document, including an update made at the same moment.</p>
       )}
       {isDeleting && name.sort === undefined && (
         <p class="note">This deletes the value, but not any items of the key.</p>

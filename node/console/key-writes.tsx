@@ -1,5 +1,13 @@
-import { ATTEMPT_HEADER, bucketKind, CONTEXT_HEADER, REQUEST_ID_HEADER } from "../../common/api/http.ts";
-import { type ApiError, apiGet, apiWrite, randomId } from "./api.tsx";
+import { JSON_TYPE } from "../../common/api/content-type.ts";
+import {
+  ATTEMPT_HEADER,
+  bucketKind,
+  CONTEXT_HEADER,
+  MAX_UPDATE_OPERATIONS,
+  REQUEST_ID_HEADER,
+} from "../../common/api/http.ts";
+import { type ApiError, apiGet, apiWrite, randomId, type Write } from "./api.tsx";
+import { diffDocuments } from "./document-edit.ts";
 import type { Base } from "./drafts.tsx";
 import { apiPath, decodeName, type KeyName } from "./names.ts";
 import { expiryQuery, type StoredKey } from "./values.ts";
@@ -20,7 +28,7 @@ export function baseOf({ context, etag, siblings }: StoredKey): Base {
 
 /**
  * Replaces the values of `base` and keeps their lifetime, or deletes them if `value` is omitted. In a bucket of
- * values, a sibling that has been added since survives. Never rejects.
+ * values, a sibling that has been added since survives, and so does an update of a document's other fields. Never rejects.
  */
 export async function replaceValues(name: KeyName, base: Base, value?: NewValue): Promise<Outcome> {
   const kind = bucketKind(decodeName(name.bucket));
@@ -31,6 +39,8 @@ export async function replaceValues(name: KeyName, base: Base, value?: NewValue)
   );
   if ("error" in current) return current;
   const isUnchanged = current.etag === base.etag;
+  if (kind === "documents" && value !== undefined)
+    return editDocument(path, current.siblings[0]?.text, value.text, isUnchanged);
   const replaced = current.siblings.filter(
     ({ modified }) => isUnchanged || (kind === "values" && base.modified.includes(modified)),
   );
@@ -40,13 +50,42 @@ export async function replaceValues(name: KeyName, base: Base, value?: NewValue)
     return current.siblings.length === 0 ? "missing" : "changed";
 
   const target = value === undefined ? path : path + expiryQuery(replaced);
-  const type = value === undefined ? {} : { "Content-Type": value.contentType };
+  const write = (guard: Write["headers"]): Write =>
+    value === undefined
+      ? { method: "DELETE", headers: guard }
+      : { method: "PUT", headers: { ...guard, "Content-Type": value.contentType }, body: value.text };
   const result = await (kind === "values"
-    ? writeWithContext(target, { ...type, [CONTEXT_HEADER]: base.context! }, value?.text)
+    ? writeOnce(target, write({ [CONTEXT_HEADER]: base.context! }))
     : // A context would not stop the last write from winning. A document accepts neither that nor a condition.
-      apiWrite(target, kind === "documents" ? type : { ...type, "If-Match": base.etag }, value?.text));
+      apiWrite(target, write(kind === "documents" ? {} : { "If-Match": base.etag })));
   if (!("error" in result)) return "done";
   return result.status === 412 ? "changed" : result;
+}
+
+/** Sends only the changed fields, because a put would also replace an update that arrives after `current` was read. */
+async function editDocument(
+  path: string,
+  current: string | undefined,
+  edited: string,
+  isUnchanged: boolean,
+): Promise<Outcome> {
+  const operations = diffDocuments(current, edited);
+  // An earlier attempt may have succeeded without a response.
+  if (operations.length === 0) return "done";
+  if (!isUnchanged) return current === undefined ? "missing" : "changed";
+  if (operations.length > MAX_UPDATE_OPERATIONS) {
+    const error =
+      `Nothing was written, because this changes ${operations.length} fields, and the limit is ` +
+      `${MAX_UPDATE_OPERATIONS}. Write it in parts, or replace the whole document with dynamokv put.`;
+    return { error, status: 0, maybeApplied: false };
+  }
+  const result = await writeOnce(current === undefined ? path : `${path}?if_exists=true`, {
+    method: "POST",
+    headers: { "Content-Type": JSON_TYPE },
+    body: `{"operations":[${operations.join()}]}`,
+  });
+  if (!("error" in result)) return "done";
+  return result.status === 404 ? "missing" : result;
 }
 
 function holds({ siblings }: StoredKey, value: NewValue | undefined): boolean {
@@ -54,16 +93,12 @@ function holds({ siblings }: StoredKey, value: NewValue | undefined): boolean {
   return siblings.some(({ text, contentType }) => text === value.text && contentType === value.contentType);
 }
 
-/** The latest write with a context, for as long as its result is unknown. */
+/** The latest write of `writeOnce`, for as long as its result is unknown. */
 let unsettled: { readonly request: string; readonly id: string; readonly attempt: number } | undefined;
 
-/** Repeats an unsettled write with its ID, so that an attempt that arrives late does not become a sibling. */
-async function writeWithContext(
-  target: string,
-  headers: Readonly<Record<string, string>>,
-  body: string | undefined,
-): Promise<object | ApiError> {
-  const request = JSON.stringify([target, headers, body]);
+/** Repeats an unsettled write with its ID, so that an attempt that arrives late is not applied again. */
+async function writeOnce(target: string, write: Write): Promise<object | ApiError> {
+  const request = JSON.stringify([target, write]);
   const earlier = unsettled?.request === request ? unsettled : undefined;
   const { id, attempt } = (unsettled = {
     request,
@@ -71,7 +106,7 @@ async function writeWithContext(
     attempt: (earlier?.attempt ?? 0) + 1,
   });
   const identity = { [REQUEST_ID_HEADER]: id, [ATTEMPT_HEADER]: String(attempt) };
-  const result = await apiWrite(target, { ...headers, ...identity }, body);
+  const result = await apiWrite(target, { ...write, headers: { ...write.headers, ...identity } });
   if (!("error" in result)) unsettled = undefined;
   else if (!result.maybeApplied) unsettled = earlier;
   return result;

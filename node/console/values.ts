@@ -61,7 +61,7 @@ export function suggestMergedValue(siblings: readonly SiblingJson[]): string | u
   if (new Set(siblings.map(({ contentType }) => contentType)).size !== 1) return undefined;
   const texts = siblings.toSorted((a, b) => a.modified.localeCompare(b.modified)).map(editableText);
   if (new Set(texts).size === 1) return texts[0];
-  const lists = texts.map((text = "") => splitArrayItems(text));
+  const lists = texts.map((text = "") => splitItems(text, "["));
   if (!lists.every((list) => list !== undefined)) return undefined;
   // An item that one array repeats is kept as often as it occurs there.
   const union = new Map<string, string>();
@@ -130,16 +130,25 @@ function indentJson(text: string): string {
   return chunks?.join("") ?? text;
 }
 
-/** Returns the text of each array item, or undefined if this is not a JSON array. */
-function splitArrayItems(text: string): string[] | undefined {
+/** Returns the text of each field's value by its name, or undefined if this is not a JSON object. */
+export function splitObjectFields(text: string): Map<string, string> | undefined {
+  const fields = splitItems(text, "{")?.map((field): [string, string] => {
+    const { value: match } = field.matchAll(TOKEN).next();
+    return [JSON.parse(match![0]) as string, field.slice(match![0].length + 1)];
+  });
+  return fields && new Map(fields);
+}
+
+/** Returns the text of each item of a JSON array or object, or undefined if this does not begin with `bracket`. */
+function splitItems(text: string, bracket: "[" | "{"): string[] | undefined {
   const tokens = tokenize(text);
-  if (tokens?.[0]?.startsWith("[") !== true) return undefined;
+  if (tokens?.[0]?.startsWith(bracket) !== true) return undefined;
   const items = [""];
   let depth = 0;
   for (const token of tokens.slice(1, -1)) {
     depth += depthChange(token);
     if (depth === 0 && token === ",") items.push("");
-    else items[items.length - 1] += token;
+    else items[items.length - 1] += token.replace(/^([[{])\s+/, "$1");
   }
   return items.filter((item) => item !== "");
 }

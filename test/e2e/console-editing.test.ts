@@ -138,9 +138,54 @@ describe("cluster: the web console loses no write and shows no wrong state", fun
   describe("a write", () => {
     it("does not replace a last-write-wins value that arrives just before it", async () => {
       const { tab, send, read } = await startEditing("raced", "edits.lww");
-      await onFirstPut(tab, (route) => send("PUT", "", '"raced"').then(() => route.continue()));
+      await onFirstWrite(tab, (route) => send("PUT", "", '"raced"').then(() => route.continue()));
       await expectRefusal(tab, /has changed since it was read/);
       expect(await read()).to.deep.equal([{ text: '"raced"', expires: undefined }]);
+    });
+
+    it("keeps an update of a document's other fields that arrives just before it", async () => {
+      const cart = client.document("edits.doc", "raced");
+      await cart.put({ items: { milk: 1, tea: 1, eggs: 1 } });
+      const tab = await openTab(browser, link());
+      await openKey(tab, "edits.doc", "raced");
+      await enterDraft(tab, '{"items":{"milk":5,"tea":1}}');
+      await onFirstWrite(tab, async (route) => {
+        await cart.increment(["items", "tea"]);
+        await cart.add("coupons", ["A"]);
+        await route.continue();
+      });
+      await press(tab, "Write");
+      await tab.locator("pre", { hasText: '"milk": 5' }).waitFor();
+      const { value } = await client.get("edits.doc", "raced");
+      expect(value).to.deep.equal({ coupons: ["A"], items: { milk: 5, tea: 2 } });
+    });
+
+    it("keeps a document that is created just before it", async () => {
+      const tab = await openTab(browser, link());
+      await openKey(tab, "edits.doc", "created");
+      await enterDraft(tab, DRAFT);
+      const cart = client.document("edits.doc", "created");
+      await onFirstWrite(tab, (route) => cart.increment("tea").then(() => route.continue()));
+      await press(tab, "Write");
+      await tab.locator("pre", { hasText: "draft" }).waitFor();
+      expect((await client.get("edits.doc", "created")).value).to.deep.equal({ tea: 1, u: "draft" });
+    });
+
+    it("does not bring back a document that is deleted just before it", async () => {
+      const { tab, send, read } = await startEditing("ended", "edits.doc");
+      await onFirstWrite(tab, (route) => send("DELETE").then(() => route.continue()));
+      await expectRefusal(tab, /has been deleted or has expired/);
+      expect(await read()).to.deep.equal([]);
+    });
+
+    it("refuses to change more fields of a document than an update can", async () => {
+      const { tab, read } = await startEditing("wide", "edits.doc");
+      const old = await read();
+      const fields = Object.fromEntries(Array(100).fill(1).entries());
+      await tab.getByLabel("New value").fill(JSON.stringify(fields));
+      await press(tab, "Write");
+      await tab.getByText("this changes 101 fields, and the limit is 100").waitFor();
+      expect(await read()).to.deep.equal(old);
     });
 
     it("replaces a Redis key, and keeps its expiry", async () => {
@@ -166,7 +211,7 @@ describe("cluster: the web console loses no write and shows no wrong state", fun
         await openKey(tab, "repeated", when);
         await enterDraft(tab, DRAFT);
         let deliver = (): Promise<unknown> => Promise.reject(new Error("no put was sent"));
-        await onFirstPut(tab, (route) => {
+        await onFirstWrite(tab, (route) => {
           const request = route.request();
           const init = { method: "PUT", headers: request.headers(), body: request.postData() };
           deliver = () => fetch(request.url(), init);
@@ -353,9 +398,9 @@ async function deleteShown(tab: Page): Promise<void> {
   await tab.getByText("currently has no value.").waitFor();
 }
 
-async function onFirstPut(tab: Page, handle: (route: Route) => Promise<void>): Promise<void> {
-  let puts = 0;
+async function onFirstWrite(tab: Page, handle: (route: Route) => Promise<void>): Promise<void> {
+  let writes = 0;
   await tab.route("**/v1/kv/**", (route) =>
-    route.request().method() === "PUT" && puts++ === 0 ? handle(route) : route.continue(),
+    route.request().method() !== "GET" && writes++ === 0 ? handle(route) : route.continue(),
   );
 }

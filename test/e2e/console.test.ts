@@ -220,7 +220,7 @@ describe("cluster: the web console", function () {
     const client = connectToSurvivors();
     const cart = client.document("carts.doc", "ada");
     const replace = async (): Promise<void> => {
-      await page.getByText("Replace document").click();
+      await page.getByText("Edit document").click();
       await page.getByLabel("New value").fill('{"tea":1}');
       await page.getByRole("button", { name: "Write" }).click();
     };
@@ -242,7 +242,7 @@ describe("cluster: the web console", function () {
       expires,
       undefined,
     ]);
-    await page.getByText("Replace document").click();
+    await page.getByText("Edit document").click();
     await page.getByRole("button", { name: "Delete…" }).click();
     await page.getByRole("button", { name: "Confirm delete" }).click();
     await page.getByText("Write a document").waitFor();

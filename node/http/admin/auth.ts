@@ -136,5 +136,5 @@ function unauthorized(subject: string, credential: Caller["credential"]): HttpEr
 
 /** Whether the web console offers this request to the `editor` role. */
 function isConsoleAction({ method = "", url = "" }: IncomingMessage): boolean {
-  return isKvTarget(url) ? method !== "POST" : findRoute(method, url)?.route.role === "editor";
+  return isKvTarget(url) || findRoute(method, url)?.route.role === "editor";
 }

@@ -171,7 +171,7 @@ export class AdminServer {
 
 /** How much longer than a request's own timeout the console waits. */
 const CONSOLE_MARGIN_MS = 3_000;
-const CONSOLE_METHODS: ReadonlySet<string> = new Set(["GET", "HEAD", "PUT", "DELETE"]);
+const CONSOLE_METHODS: ReadonlySet<string> = new Set(["GET", "HEAD", "PUT", "POST", "DELETE"]);
 
 const PROBE_PATHS: ReadonlySet<string> = new Set([LIVENESS_PATH, READINESS_PATH, METRICS_PATH]);
 const TLS_REQUIRED = new HttpError(

@@ -25,7 +25,7 @@ export async function openKey(tab: Page, bucket: string, key: string): Promise<v
 
 /** Expands the form of the open key or item, and enters a value without writing it. */
 export async function enterDraft(tab: Page, text: string): Promise<void> {
-  await tab.getByText(/^(Write a (value|document)|Edit value|Replace document)$/).click();
+  await tab.getByText(/^(Write a|Edit) (value|document)$/).click();
   await tab.getByLabel("New value").fill(text);
 }
 

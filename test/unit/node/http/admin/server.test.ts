@@ -456,6 +456,20 @@ describe("admin port", () => {
     expect(responses.map(({ status }) => status)).to.deep.equal([204, 400, 204]);
   });
 
+  it("lets only an editor update a document, and no value", async () => {
+    const body = JSON.stringify({ operations: [{ op: "set", path: ["a"], value: 1 }] });
+    const update = async (role: Role, bucket: string) => {
+      const headers = [
+        `Authorization: Bearer ${createConsoleToken(SECRET, Date.now(), role)}`,
+        "Content-Type: application/json",
+      ];
+      return (await sendRequest(target, request("POST", `/v1/kv/${bucket}/updated`, headers, body))).status;
+    };
+    expect(await update("viewer", "carts.doc")).to.equal(403);
+    expect(await update("editor", "carts")).to.equal(400);
+    expect(await update("editor", "carts.doc")).to.equal(200);
+  });
+
   it("cancels a repair when its client disconnects", async () => {
     admin.hangsUntilAbandoned = true;
     const before = admin.repairs.length;

@@ -1,0 +1,47 @@
+import { expect } from "chai";
+import { diffDocuments } from "../../../../node/console/document-edit.ts";
+
+describe("the console's edit of a document", () => {
+  const set = (path: string[], value: string) =>
+    `{"op":"set","path":${JSON.stringify(path)},"value":${value}}`;
+  const nested = (depth: number, json: string) => '{"a":'.repeat(depth) + json + "}".repeat(depth);
+
+  for (const [name, before, after, operations] of [
+    [
+      "ignores whitespace and the order of fields",
+      '{"a":[1,{}],"b":{}}',
+      '{ "b": { },\n"a": [ 1, { } ] }',
+      [],
+    ],
+    [
+      "names only what has changed",
+      '{"a":{"x":1,"y":2,"z":3},"b":{"x":1}}',
+      '{"a":{"x":1,"y":4},"c":{"x":1}}',
+      [
+        set(["a", "y"], "4"),
+        '{"op":"unset","path":["a","z"]}',
+        '{"op":"unset","path":["b"]}',
+        set(["c"], '{"x":1}'),
+      ],
+    ],
+    [
+      "keeps the digits of numbers",
+      '{"a":1,"id":9007199254740992}',
+      '{"a":1.0,"id":9007199254740993}',
+      [set(["a"], "1.0"), set(["id"], "9007199254740993")],
+    ],
+    ["creates a document field by field", undefined, '{"a":1,"b":2}', [set(["a"], "1"), set(["b"], "2")]],
+    ["sets an object that has become empty", '{"a":{"x":1}}', '{"a":{}}', [set(["a"], "{}")]],
+    ["sets a field whose type has changed", '{"a":[1]}', '{"a":{"x":1}}', [set(["a"], '{"x":1}')]],
+    ["sets a document that is no object", '{"a":1}', "null\n", [set([], "null")]],
+    [
+      "takes any text as a name",
+      "{}",
+      '{"__proto__":1,"a\\":,":"}","":3}',
+      [set(["__proto__"], "1"), set(['a":,'], '"}"'), set([""], "3")],
+    ],
+    ["sets an object with a name that no path can have", "{}", '{"\\ud800":1}', [set([], '{"\\ud800":1}')]],
+    ["stops at the longest path", nested(9, "1"), nested(9, "2"), [set(Array(8).fill("a"), '{"a":2}')]],
+  ] as const)
+    it(name, () => expect(diffDocuments(before, after)).to.deep.equal(operations));
+});
