@@ -2,9 +2,9 @@ import { MAX_UPDATE_PATH_NAMES } from "../../common/api/http.ts";
 import { splitObjectFields } from "./values.ts";
 
 /**
- * The operations, each as JSON text, that turn one version of a document into another. They leave out the fields
- * that are the same in both, so a concurrent update of those survives. Both versions must be valid JSON, and
- * `before` is undefined for a new document.
+ * The operations, each as JSON text, that turn one version of a document into another. They name only the fields
+ * that differ, so a concurrent update of any other survives. An object disappears with its last field, as in any
+ * update. Both versions must be valid JSON, and `before` is undefined for a new document.
  */
 export function diffDocuments(before: string | undefined, after: string): string[] {
   return diff([], before, after.trim());
@@ -13,17 +13,17 @@ export function diffDocuments(before: string | undefined, after: string): string
 function diff(path: readonly string[], before: string | undefined, after: string | undefined): string[] {
   if (before === after) return [];
   if (after === undefined) return [JSON.stringify({ op: "unset", path })];
-  const old = path.length === 0 && before === undefined ? new Map<string, string>() : fieldsOf(before);
+  const old = before === undefined ? new Map<string, string>() : fieldsOf(before);
   const next = fieldsOf(after);
-  // An object disappears with its last field, so an empty one has to be set.
-  if (old === undefined || next === undefined || next.size === 0 || path.length === MAX_UPDATE_PATH_NAMES)
+  const isNewAndEmpty = before === undefined && next?.size === 0;
+  if (old === undefined || next === undefined || isNewAndEmpty || path.length === MAX_UPDATE_PATH_NAMES)
     return [`{"op":"set","path":${JSON.stringify(path)},"value":${after}}`];
   const names = new Set([...old.keys(), ...next.keys()]);
   return [...names].flatMap((name) => diff([...path, name], old.get(name), next.get(name)));
 }
 
 /** Undefined unless this is an object whose fields a path can name. */
-function fieldsOf(json: string | undefined): Map<string, string> | undefined {
-  const fields = json === undefined ? undefined : splitObjectFields(json);
+function fieldsOf(json: string): Map<string, string> | undefined {
+  const fields = splitObjectFields(json);
   return fields?.keys().every((name) => name.isWellFormed()) === true ? fields : undefined;
 }

@@ -55,7 +55,7 @@ export async function replaceValues(name: KeyName, base: Base, value?: NewValue)
       ? { method: "DELETE", headers: guard }
       : { method: "PUT", headers: { ...guard, "Content-Type": value.contentType }, body: value.text };
   const result = await (kind === "values"
-    ? writeOnce(target, write({ [CONTEXT_HEADER]: base.context! }))
+    ? writeWithContext(target, write({ [CONTEXT_HEADER]: base.context! }))
     : // A context would not stop the last write from winning. A document accepts neither that nor a condition.
       apiWrite(target, write(kind === "documents" ? {} : { "If-Match": base.etag })));
   if (!("error" in result)) return "done";
@@ -74,12 +74,11 @@ async function editDocument(
   if (operations.length === 0) return "done";
   if (!isUnchanged) return current === undefined ? "missing" : "changed";
   if (operations.length > MAX_UPDATE_OPERATIONS) {
-    const error =
-      `Nothing was written, because this changes ${operations.length} fields, and the limit is ` +
-      `${MAX_UPDATE_OPERATIONS}. Write it in parts, or replace the whole document with dynamokv put.`;
+    const error = `Nothing was written, because this changes ${operations.length} fields, and the limit is ${MAX_UPDATE_OPERATIONS}. Write it in parts.`;
     return { error, status: 0, maybeApplied: false };
   }
-  const result = await writeOnce(current === undefined ? path : `${path}?if_exists=true`, {
+  // This must not reuse an ID. Without a context, a later edit can look like a retry, which the node would skip.
+  const result = await apiWrite(current === undefined ? path : `${path}?if_exists=true`, {
     method: "POST",
     headers: { "Content-Type": JSON_TYPE },
     body: `{"operations":[${operations.join()}]}`,
@@ -93,11 +92,11 @@ function holds({ siblings }: StoredKey, value: NewValue | undefined): boolean {
   return siblings.some(({ text, contentType }) => text === value.text && contentType === value.contentType);
 }
 
-/** The latest write of `writeOnce`, for as long as its result is unknown. */
+/** The latest write with a context, for as long as its result is unknown. */
 let unsettled: { readonly request: string; readonly id: string; readonly attempt: number } | undefined;
 
-/** Repeats an unsettled write with its ID, so that an attempt that arrives late is not applied again. */
-async function writeOnce(target: string, write: Write): Promise<object | ApiError> {
+/** Repeats an unsettled write with its ID, so that an attempt that arrives late does not become a sibling. */
+async function writeWithContext(target: string, write: Write): Promise<object | ApiError> {
   const request = JSON.stringify([target, write]);
   const earlier = unsettled?.request === request ? unsettled : undefined;
   const { id, attempt } = (unsettled = {

@@ -163,12 +163,23 @@ describe("cluster: the web console loses no write and shows no wrong state", fun
     it("keeps a document that is created just before it", async () => {
       const tab = await openTab(browser, link());
       await openKey(tab, "edits.doc", "created");
-      await enterDraft(tab, DRAFT);
+      await enterDraft(tab, '{"items":{"milk":1}}');
       const cart = client.document("edits.doc", "created");
-      await onFirstWrite(tab, (route) => cart.increment("tea").then(() => route.continue()));
+      await onFirstWrite(tab, (route) => cart.increment(["items", "tea"]).then(() => route.continue()));
+      await press(tab, "Write");
+      await tab.locator("pre", { hasText: "milk" }).waitFor();
+      expect((await client.get("edits.doc", "created")).value).to.deep.equal({ items: { milk: 1, tea: 1 } });
+    });
+
+    it("is not taken for a retry if the same edit of a document has had no response before", async () => {
+      const { tab, send, read } = await startEditing("again", "edits.doc");
+      await onFirstWrite(tab, (route) => route.fetch().then(() => route.abort()));
+      await press(tab, "Write");
+      await tab.getByText("The change may still have been made").waitFor();
+      await send("POST", "", '{"operations":[{"op":"set","path":["u"],"value":"old"}]}');
       await press(tab, "Write");
       await tab.locator("pre", { hasText: "draft" }).waitFor();
-      expect((await client.get("edits.doc", "created")).value).to.deep.equal({ tea: 1, u: "draft" });
+      expect((await read()).map(({ text }) => text)).to.deep.equal([DRAFT]);
     });
 
     it("does not bring back a document that is deleted just before it", async () => {

@@ -21,7 +21,7 @@ describe("the console's edit of a document", () => {
         set(["a", "y"], "4"),
         '{"op":"unset","path":["a","z"]}',
         '{"op":"unset","path":["b"]}',
-        set(["c"], '{"x":1}'),
+        set(["c", "x"], "1"),
       ],
     ],
     [
@@ -31,7 +31,8 @@ describe("the console's edit of a document", () => {
       [set(["a"], "1.0"), set(["id"], "9007199254740993")],
     ],
     ["creates a document field by field", undefined, '{"a":1,"b":2}', [set(["a"], "1"), set(["b"], "2")]],
-    ["sets an object that has become empty", '{"a":{"x":1}}', '{"a":{}}', [set(["a"], "{}")]],
+    ["empties an object field by field", '{"a":{"x":1}}', '{"a":{}}', ['{"op":"unset","path":["a","x"]}']],
+    ["sets a new, empty object", "{}", '{"a":{}}', [set(["a"], "{}")]],
     ["sets a field whose type has changed", '{"a":[1]}', '{"a":{"x":1}}', [set(["a"], '{"x":1}')]],
     ["sets a document that is no object", '{"a":1}', "null\n", [set([], "null")]],
     [
