@@ -60,7 +60,11 @@ export const isFlood = ({ phases }: Run): boolean => phases.length === FLOOD.len
 const percent = (share: number): string => `${Number((100 * share).toFixed(1))} %`;
 const ratio = (value: number): string => value.toFixed(2);
 const seconds = (value: number | null | undefined): string =>
-  value === undefined ? "" : value === null || value === Infinity ? "never" : `${Number(value.toFixed(1))} s`;
+  value === undefined
+    ? ""
+    : value === null || value === Infinity
+      ? "not seen"
+      : `${Number(value.toFixed(1))} s`;
 
 function servedShare(...summaries: readonly (Summary | undefined)[]): number {
   const sum = (count: (summary: Summary) => number): number =>
@@ -84,7 +88,7 @@ const FIGURES: readonly Figure[] = [
     ({ phases }) => Math.max(...phases.map(({ recoverySeconds: each = 0 }) => each ?? Infinity)),
     seconds,
   ],
-  ["Lost at the start", ({ phases }) => 1 - servedShare(phases[0]), percent],
+  ["Failed at the start", ({ phases }) => 1 - servedShare(phases[0]), percent],
   ["Connected user served", (run) => servedBeside(run, "connected"), percent],
 ];
 const ALL_FIGURES: readonly Figure[] = [
