@@ -28,7 +28,8 @@ export function baseOf({ context, etag, siblings }: StoredKey): Base {
 
 /**
  * Replaces the values of `base` and keeps their lifetime, or deletes them if `value` is omitted. In a bucket of
- * values, a sibling that has been added since survives, and so does an update of a document's other fields. Never rejects.
+ * values, a sibling that has been added since survives, and so does an update of a document's other fields.
+ * Never rejects.
  */
 export async function replaceValues(name: KeyName, base: Base, value?: NewValue): Promise<Outcome> {
   const kind = bucketKind(decodeName(name.bucket));
