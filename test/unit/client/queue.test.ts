@@ -1,7 +1,7 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoError } from "../../../client/errors.ts";
 import { CallQueue } from "../../../client/queue.ts";
+import { FakeClock } from "../fake-clock.ts";
 
 /** A call that stays pending until the test finishes it. */
 function pendingCall(name: string, log: string[]): { call: () => Promise<void>; finish: () => void } {
@@ -32,20 +32,20 @@ function request(line: string) {
 }
 
 /** Frees a slot of a standing queue, and returns which call gets it: the "oldest", or `fresh`, which follows `earlier`. */
-async function nextTurn(earlier: string, fresh: string, { waitMs = 150, isLate = false }) {
+async function nextTurn(clock: FakeClock, earlier: string, fresh: string, { waitMs = 150, isLate = false }) {
   const queue = new CallQueue({ maxConcurrency: 2, queueTimeoutMs: 4_000 });
   const started: string[] = [];
   const calls = ["a", "b", "c", "oldest", "earlier", "fresh"].map((name) => pendingCall(name, started));
   const lines = ["PUT kv/b/a", "PUT kv/b/b", "PUT kv/b/k", "GET kv/b/oldest", earlier];
   const runs = lines.map((line, i) => queue.run(calls[i]!.call, request(line)));
+  const controller = new AbortController();
+  setTimeout(() => controller.abort(), isLate ? 140 : 1);
   const canceled = codeOf(
-    queue.run(() => Promise.resolve(), {
-      ...request("PUT kv/b/k"),
-      signal: AbortSignal.timeout(isLate ? 140 : 0),
-    }),
+    queue.run(() => Promise.resolve(), { ...request("PUT kv/b/k"), signal: controller.signal }),
   );
   calls[0]!.finish();
-  await Promise.all([canceled, sleep(waitMs)]);
+  await clock.advance(waitMs);
+  expect(await canceled).to.equal("aborted");
   runs.push(queue.run(calls[5]!.call, request(fresh)));
   for (const { finish } of calls) finish();
   await Promise.allSettled(runs);
@@ -53,6 +53,10 @@ async function nextTurn(earlier: string, fresh: string, { waitMs = 150, isLate =
 }
 
 describe("CallQueue", () => {
+  // The order depends on how long each call has waited, so a pause of one real millisecond could change it.
+  const clock = new FakeClock();
+  beforeEach(() => clock.freeze());
+
   it("runs queued calls in order and skips those that were aborted", async () => {
     const queue = new CallQueue({ maxConcurrency: 2, queueTimeoutMs: 10_000 });
     const started: string[] = [];
@@ -86,7 +90,7 @@ describe("CallQueue", () => {
       const calls = names.map((each) => pendingCall(each, started));
       const runs = calls.slice(0, 5).map(({ call }) => queue.run(call, request("GET kv/b/k")));
       if (hasTurnBetween) calls[0]!.finish();
-      await sleep(150);
+      await clock.advance(150);
       runs.push(...calls.slice(5).map(({ call }) => queue.run(call, request("GET kv/b/k"))));
       for (const { finish } of calls) finish();
       await Promise.all(runs);
@@ -108,21 +112,21 @@ describe("CallQueue", () => {
     ["GET kv/b/k", "GET kv/b/k", "fresh"],
   ] as const)
     it(`gives the turn to the ${next} call if ${fresh} follows ${earlier}`, async () => {
-      const turns = [false, true].map((isLate) => nextTurn(earlier, fresh, { isLate }));
-      expect(await Promise.all(turns)).to.deep.equal([next, next]);
+      expect(await nextTurn(clock, earlier, fresh, {})).to.equal(next);
+      expect(await nextTurn(clock, earlier, fresh, { isLate: true }), "if the oldest is late").to.equal(next);
     });
 
   it("lets no call overtake one that has used up half of its time in the queue", async () => {
-    expect(await nextTurn("PUT kv/b/k2", "PUT kv/b/k", { waitMs: 2_050 })).to.equal("oldest");
+    expect(await nextTurn(clock, "PUT kv/b/k2", "PUT kv/b/k", { waitMs: 2_050 })).to.equal("oldest");
   });
 
   it("rejects with client_busy, without an endpoint, if a call is queued too long", async () => {
     const queue = new CallQueue({ maxConcurrency: 1, queueTimeoutMs: 20 });
     const first = pendingCall("first", []);
     const run = queue.run(first.call, {});
-    const late = queue.run(() => Promise.resolve(), {});
-    const error = (await late.catch((reason: unknown) => reason)) as DynamoError;
-    expect(error).to.include({
+    const late = queue.run(() => Promise.resolve(), {}).catch((reason: unknown) => reason);
+    await clock.advance(20);
+    expect(await late).to.include({
       code: "client_busy",
       maybeApplied: false,
       retriable: true,
