@@ -88,7 +88,7 @@ export class Volume {
   ): Promise<{ storage: Storage; ringStore: RingStore; corruptRows: readonly Uint8Array[] }> {
     const { data, ballast } = storageFiles(this.#dataDir);
     try {
-      await dropSuspectPages(this.#dataDir);
+      await dropSuspectPages(this.#dataDir, log);
       for (const database of DATABASES) await this.#salvageIfRequested(database, log);
       // SQLite takes even a file of one byte for a new database.
       const isDataLost = (statSync(data, { throwIfNoEntry: false })?.size ?? 0) < PAGE_BYTES;

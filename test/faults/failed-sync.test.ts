@@ -151,6 +151,9 @@ describe("a node whose disk fails", function () {
       expect(await putInTurn("failing"), "puts before the first failure").to.be.below(20);
       expect(logged("sync_failed").join()).to.include(inDataDir(method === "put" ? file : "data.db"));
       await node.terminate("SIGKILL");
+      // A supervisor restarts the node before anyone has repaired the disk. Whether that works depends on the kernel.
+      await start().catch(() => undefined);
+      await node.terminate("SIGKILL");
       disk.growPool();
 
       await start();

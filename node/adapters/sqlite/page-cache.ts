@@ -1,5 +1,6 @@
 import { existsSync } from "node:fs";
-import { open } from "node:fs/promises";
+import { type FileHandle, open } from "node:fs/promises";
+import type { Log } from "../../../common/log.ts";
 import { abortAfterFailedSync } from "../sync.ts";
 import { storageFiles, StorageLock, walPath } from "./data-dir.ts";
 
@@ -7,24 +8,25 @@ declare const WebAssembly: { Memory: new (size: { initial: number }) => object }
 
 /** `POSIX_FADV_DONTNEED` in WASI's numbering. */
 const DONT_NEED = 4;
+/** A multiple of the usual size of the kernel's largest folios, which it drops only whole. */
+const CHUNK_BYTES = 4 * 1024 * 1024;
 
 /**
  * Syncs the files that the last process may have failed to sync, and drops them from the kernel's page cache. After a
  * failed sync, that cache has pages that the disk lacks, and takes them for clean. SQLite would recover a failed commit
- * from them, and append to a WAL that has a gap on the disk. Writing such pages again does not help: ext4 then reports
- * success, but leaves their blocks marked as unwritten, so that they read as zeros once they are evicted.
+ * from them, and append to a WAL that has a gap on the disk. Overwriting them in the cache is not enough: ext4 may
+ * report success, but leave their blocks marked as unwritten, so that they read as zeros once they are evicted.
  *
  * A database without a WAL keeps its cached pages, because SQLite deletes a WAL only after it has synced the database.
  *
  * Call this before anything opens a database. Rejects with DatabaseError if the directory is in use, or with a file
  * system error.
  */
-export async function dropSuspectPages(dataDir: string): Promise<void> {
+export async function dropSuspectPages(dataDir: string, log: Log): Promise<void> {
   const files = storageFiles(dataDir);
   const unclosed = [files.data, files.hints].filter((path) => existsSync(walPath(path)));
-  const suspects = [files.commitLog, ...unclosed.map(walPath), ...unclosed].filter((path) =>
-    existsSync(path),
-  );
+  const logs = [files.commitLog, ...unclosed.map(walPath)];
+  const suspects = [...logs, ...unclosed].filter((path) => existsSync(path));
   if (suspects.length === 0) return;
   const lock = new StorageLock(files.lock);
   try {
@@ -32,6 +34,8 @@ export async function dropSuspectPages(dataDir: string): Promise<void> {
       await using file = await open(path, "r+");
       // The kernel drops only clean pages.
       await file.datasync().catch((error: unknown) => abortAfterFailedSync(path, error));
+      // A database needs no such repair, because the next checkpoint overwrites its lost pages.
+      if (logs.includes(path)) await rewriteUnreadablePages(path, file, log);
       await dropPages(path, file.fd);
     }
   } finally {
@@ -39,8 +43,47 @@ export async function dropSuspectPages(dataDir: string): Promise<void> {
   }
 }
 
-/** Node.js has `posix_fadvise` only as a function of WASI, which works without a WebAssembly program. */
-async function dropPages(path: string, descriptor: number): Promise<void> {
+/**
+ * Writes again what can be read from the cache, but not from the disk. On Linux 7.3, ext4 fails every read of a page
+ * that a failed sync has lost, until it is overwritten or the volume is mounted again. Only the cache can tell such a
+ * page from one with acknowledged writes on a disk that is briefly unavailable, so recovery must not just skip it.
+ */
+async function rewriteUnreadablePages(path: string, file: FileHandle, log: Log): Promise<void> {
+  const { size } = await file.stat();
+  for (let position = 0; position < size; position += CHUNK_BYTES) {
+    const cached = await readUntilError(file, position);
+    await dropPages(path, file.fd, position, CHUNK_BYTES);
+    const storedBytes = (await readUntilError(file, position)).length;
+    if (storedBytes >= cached.length) continue;
+    const offset = position + storedBytes;
+    log({
+      level: "warn",
+      event: "pages_unreadable",
+      message: `the disk cannot read ${path} at byte ${offset}, so the node writes that part again from the page cache`,
+      action: "check the kernel log, and the free space of the storage behind the volume",
+    });
+    await file.write(cached.subarray(storedBytes), { position: offset });
+    await file.datasync().catch((error: unknown) => abortAfterFailedSync(path, error));
+  }
+}
+
+/** Returns a chunk up to its first unreadable page. Recovery reports that page if it needs it. */
+async function readUntilError(file: FileHandle, position: number): Promise<Buffer> {
+  try {
+    const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(CHUNK_BYTES), { position });
+    return buffer.subarray(0, bytesRead);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "EIO") return Buffer.alloc(0);
+    throw error;
+  }
+}
+
+/**
+ * Node.js has `posix_fadvise` only as a function of WASI, which works without a WebAssembly program.
+ *
+ * @param bytes 0 means the rest of the file
+ */
+async function dropPages(path: string, descriptor: number, position = 0, bytes = 0): Promise<void> {
   const { WASI } = await import("node:wasi");
   const wasi = new WASI({ version: "preview1", stdin: descriptor });
   wasi.initialize({ exports: { memory: new WebAssembly.Memory({ initial: 0 }) } });
@@ -50,7 +93,6 @@ async function dropPages(path: string, descriptor: number): Promise<void> {
     bytes: bigint,
     advice: number,
   ) => number;
-  // A length of 0 means the rest of the file.
-  const errno = advise(0, 0n, 0n, DONT_NEED);
+  const errno = advise(0, BigInt(position), BigInt(bytes), DONT_NEED);
   if (errno !== 0) throw new Error(`cannot drop ${path} from the page cache: WASI error ${errno}`);
 }
