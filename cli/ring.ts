@@ -31,10 +31,10 @@ export async function updateBuckets(
   change: (buckets: readonly BucketSettings[]) => readonly BucketSettings[],
 ): Promise<readonly BucketSettings[]> {
   for (let attempt = 1; ; attempt++) {
-    const { ring } = await latestRing(admins);
+    const { ring, latestFirst } = await latestRing(admins);
     const buckets = change(ring.buckets);
     try {
-      await callAnyProposer(admins, (admin) => admin.setBuckets({ epoch: ring.epoch, buckets }));
+      await callAnyProposer(latestFirst, (admin) => admin.setBuckets({ epoch: ring.epoch, buckets }));
       return buckets;
     } catch (error) {
       const isConflict = error instanceof DynamoError && CONFLICT_CODES.includes(error.code);
@@ -68,6 +68,8 @@ export interface RingSource {
   readonly ring: AdminRing;
   /** The admin client of a node that has this ring. */
   readonly admin: AdminClient;
+  /** All the admin clients, by the age of their rings. Propose in this order, because a node that is behind refuses. */
+  readonly latestFirst: readonly AdminClient[];
 }
 
 /** Enough for callers that poll again, or whose request the nodes validate anyway. */
@@ -84,7 +86,7 @@ export async function latestRing(
   admins: readonly AdminClient[],
   maxOthersMs = scaled(MAX_OTHERS_MS),
 ): Promise<RingSource> {
-  const found: RingSource[] = [];
+  const found: Omit<RingSource, "latestFirst">[] = [];
   const errors: DynamoError[] = [];
   let notifyFound = (): void => undefined;
   const first = new Promise<void>((resolve) => (notifyFound = resolve));
@@ -104,9 +106,12 @@ export async function latestRing(
   timerAbort.abort();
   if (found.length === 0) await Promise.race([all, first]);
   all.catch(() => undefined);
-  const [latest] = found.toSorted(({ ring: a }, { ring: b }) => compareRings(b, a));
+  const sorted = found.toSorted(
+    (a, b) => compareRings(b.ring, a.ring) || admins.indexOf(a.admin) - admins.indexOf(b.admin),
+  );
+  const [latest] = sorted;
   if (latest === undefined) throw mostUsefulError(errors);
-  return latest;
+  return { ...latest, latestFirst: [...new Set([...sorted.map(({ admin }) => admin), ...admins])] };
 }
 
 /**
@@ -176,13 +181,12 @@ export async function cancelChange(
   admins: readonly AdminClient[],
   changeId: string,
 ): Promise<RingChangeResult> {
-  const { ring, admin: first } = await latestRing(admins);
+  const { ring, latestFirst } = await latestRing(admins);
   const inState = (state: AdminRing["members"][number]["state"]): string[] =>
     ring.members.filter((member) => member.state === state).map(({ id }) => id);
   const inverse = { changeId, joining: inState("leaving"), leaving: inState("joining") };
   const wasInProgress = ring.change?.changeId === changeId;
-  // Try the member with the latest ring first, because one that is behind may not know of the change.
-  return propose([first, ...admins.filter((admin) => admin !== first)], {
+  return propose(latestFirst, {
     send: (admin) => admin.cancelRingChange({ changeId }),
     isStale: ({ code }) => code === "no_change",
     isPendingIn: (current) => current.change?.changeId === changeId,

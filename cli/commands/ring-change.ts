@@ -35,6 +35,8 @@ interface ChangeOptions {
 interface CheckedPlan {
   readonly plan: RingPlan & { readonly capacityShortfalls: readonly CapacityShortfall[] };
   readonly names: NodeNames;
+  /** See `RingSource`. */
+  readonly latestFirst: readonly AdminClient[];
 }
 
 interface CommandContext {
@@ -146,9 +148,9 @@ async function runChange(
   type: RingChangeType,
   { nodes, yes = false, force = false, wait }: ChangeOptions & { readonly nodes: readonly string[] },
 ): Promise<ExitCode> {
-  const { admins, io, options } = context;
+  const { io, options } = context;
   const isText = options.output === "text";
-  const { plan, names } = await fetchPlan(context, type, nodes);
+  const { plan, names, latestFirst } = await fetchPlan(context, type, nodes);
   if (isText) io.out(formatRingPlan(plan, names, options));
   const abort = (status: "insufficient_capacity" | "declined", text: string): ExitCode => {
     io.err(text);
@@ -167,7 +169,7 @@ async function runChange(
     );
   if (!(await confirm(io, { question: "Continue?", yes }))) return abort("declined", "nothing was changed\n");
   const changeId = generateChangeId(type);
-  const result = await startPlannedChange(admins, plan, changeId);
+  const result = await startPlannedChange(latestFirst, plan, changeId);
   if (!wait) {
     const text = `change ${changeId} started at epoch ${result.epoch}; see \`dynamokv ring show\`\n`;
     io.out(isText ? text : `${JSON.stringify({ changeId, status: "started", epoch: result.epoch, plan })}\n`);
@@ -224,7 +226,9 @@ async function fetchPlan(
   type: RingChangeType,
   nodes: readonly string[],
 ): Promise<CheckedPlan> {
-  return callAnyMember(admins, async (admin) => {
+  // The previous command has returned as soon as one node had its result.
+  const { latestFirst } = await latestRing(admins);
+  return callAnyMember(latestFirst, async (admin) => {
     const { members } = await admin.members();
     const names = new NodeNames(members);
     const ids = nodes.map((name) => resolveNode(members, name).id);
@@ -232,6 +236,7 @@ async function fetchPlan(
     return {
       plan: { ...plan, capacityShortfalls: findCapacityShortfalls(plan, await fetchFreeBytes(admins)) },
       names,
+      latestFirst,
     };
   });
 }

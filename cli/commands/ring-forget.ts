@@ -168,7 +168,8 @@ export function addAcknowledgeLossCommand(program: Command, io: CliIo, exit: (co
     .action(async ({ yes = false }: { yes?: boolean }, command: Command) => {
       const { admins, isText } = await connect(command);
       await runAndClose(admins, async () => {
-        const { loss, epoch, parameters, members } = (await latestRing(admins)).ring;
+        const { ring: latest, latestFirst } = await latestRing(admins);
+        const { loss, epoch, parameters, members } = latest;
         if (loss !== undefined) {
           // The nodes refuse this too, but only after the question.
           if (members.some(({ forgotten }) => forgotten))
@@ -180,7 +181,7 @@ export function addAcknowledgeLossCommand(program: Command, io: CliIo, exit: (co
             io.err("nothing was changed\n");
             return exit(EXIT.failed);
           }
-          await callAnyProposer(admins, (admin) => admin.acknowledgeLoss({ epoch }));
+          await callAnyProposer(latestFirst, (admin) => admin.acknowledgeLoss({ epoch }));
         }
         const text = loss === undefined ? "the cluster reports no loss of data" : "acknowledged the loss";
         io.out(`${isText ? text : JSON.stringify({ acknowledged: loss ?? null })}\n`);

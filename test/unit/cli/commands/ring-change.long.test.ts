@@ -238,6 +238,22 @@ describe("dynamokv ring plan, join, leave, replace, cancel and forget", () => {
       .and.match(/change join-[0-9a-f]{12} completed at epoch 7\n$/);
   });
 
+  it("plans and starts a change although the first node still has the previous one in progress", async () => {
+    const stale = Object.assign(new FakeRingApi(), { epoch: 3, changeId: "earlier", polls: -Infinity });
+    const behind = await ScriptedServer.start((request) =>
+      request.method === "GET" ? stale.handle(request) : errorResponse(409, { code: "change_in_progress" }),
+    );
+    try {
+      const admins = `${behind.endpoint},${server.endpoint}`;
+      const flags = ["--admin", admins, "--secret-file", path.join(scratch, "secret")];
+      const run = await cli(["ring", "join", IDS[3], IDS[4], "--yes", ...flags]);
+      expect(run.code, run.err).to.equal(0);
+      expect(run.out).to.match(/completed at epoch 7\n$/);
+    } finally {
+      await behind.stop();
+    }
+  });
+
   it("with JSON output, prints only the plan, the change and its status to stdout", async () => {
     const run = await ring("join", IDS[3]!, IDS[4]!, "--yes", "--output", "json");
     const result = JSON.parse(run.out) as { status: string; epoch: number; plan: RingPlan };
