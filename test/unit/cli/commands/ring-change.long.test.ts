@@ -246,7 +246,7 @@ describe("dynamokv ring plan, join, leave, replace, cancel and forget", () => {
     try {
       const admins = `${behind.endpoint},${server.endpoint}`;
       const flags = ["--admin", admins, "--secret-file", path.join(scratch, "secret")];
-      const run = await cli(["ring", "join", IDS[3], IDS[4], "--yes", ...flags]);
+      const run = await cli(["ring", "join", IDS[3]!, IDS[4]!, "--yes", ...flags]);
       expect(run.code, run.err).to.equal(0);
       expect(run.out).to.match(/completed at epoch 7\n$/);
     } finally {
