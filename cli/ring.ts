@@ -68,7 +68,7 @@ export interface RingSource {
   readonly ring: AdminRing;
   /** The admin client of a node that has this ring. */
   readonly admin: AdminClient;
-  /** All the admin clients, by the age of their rings. Propose in this order, because a node that is behind refuses. */
+  /** All the admin clients, the latest ring first. Propose in this order, because a node that is behind refuses. */
   readonly latestFirst: readonly AdminClient[];
 }
 

@@ -402,7 +402,9 @@ export const FAILING_DISK_ADVICE = "stop the node and copy its data directory to
 export const REMEDIES: Readonly<Record<Exclude<DatabaseErrorCode, "corrupt">, string>> = {
   disk_full:
     "Free up space on this volume or expand it. Until then, this node serves reads but rejects writes.",
-  io_error: `Check the kernel log for disk errors. If they persist, ${FAILING_DISK_ADVICE}`,
+  io_error:
+    "Check the kernel log for disk errors. After a failed sync, unmount the volume and mount it again. " +
+    `If the errors persist, ${FAILING_DISK_ADVICE}`,
   schema_older: "Start a node on its directory, which does that.",
   schema_newer: "Run the version of DynamoKV that wrote this file, or a later one.",
   not_writable:
