@@ -547,8 +547,8 @@ export const AdminMember = Type.Object(
     reason: Type.String({
       description:
         "Reason for `status`: `responsive`, `high_latency`, `never_connected`, " +
-        "`disconnected`, `timeout` (nothing is received from it) or `one_way_link` (it sends " +
-        "messages but never responds).",
+        "`disconnected`, `timeout` (nothing is received from it), `one_way_link` (it sends " +
+        "messages but never responds) or `incompatible_protocol` (its version is too old or too new).",
     }),
     downSince: Type.Union([Type.String(), Type.Null()], {
       description: "ISO 8601. Null if the member is not marked down or has never been reached.",

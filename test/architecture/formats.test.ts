@@ -130,6 +130,15 @@ describe("formats: the check of the fixtures", () => {
     ]);
   });
 
+  it("allows only the fixture of a protocol that nodes no longer speak to be removed", () => {
+    const [retired, spoken] = [OLDEST_PROTOCOL_VERSION - 1, OLDEST_PROTOCOL_VERSION];
+    const names = [`formats/protocol-${retired}`, `formats/protocol-${spoken}`, `formats/schema-${retired}`];
+    for (const name of names) write(name, "");
+    addChecksums(fixtures);
+    for (const name of names) rmSync(path.join(fixtures, name));
+    expect(findAltered(fixtures)).to.deep.equal(names.slice(1).map((name) => `${name} was removed`));
+  });
+
   it("reports one that was committed again with a new checksum", () => {
     const git = (...args: string[]): unknown =>
       execFileSync("git", ["-c", "user.name=test", "-c", "user.email=test@localhost", ...args], {

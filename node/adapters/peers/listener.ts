@@ -36,12 +36,17 @@ export interface PeerConnectorOptions {
   admit(peerHello: Hello, socket: Socket, dialed: boolean): HandshakeRejection | undefined;
   /** Called when a handshake ends, to release the slot that `admit` may have reserved. */
   release(peerHello: Hello, socket: Socket): void;
+  /** Called for a peer that has no protocol in common with this node. TLS has proven that it knows the secret. */
+  onIncompatible(peerHello: Hello): void;
   /**
    * Called when a handshake succeeds, before `dial` reports its result. `rest` holds frame bytes already
    * read.
    */
   onEstablished(socket: Socket, peerHello: Hello, dialed: boolean, rest: Uint8Array): void;
 }
+
+const INCOMPATIBLE_ACTION =
+  "stop all nodes of the older version, and start them with the newer one (docs/how-to/upgrade.md)";
 
 /** These failures occur occasionally between healthy peers, so they are logged at debug level. */
 const BENIGN_FAILURES: ReadonlySet<string> = new Set(["already_connected", "self", "no_session"]);
@@ -195,6 +200,7 @@ export class PeerConnector {
       const credential = code === "secret" ? "cluster_secret" : "none";
       this.#options.audit.authenticationFailed({ listener: "peer", remote, credential });
     }
+    if (code === "protocol" && peerHello !== undefined) this.#options.onIncompatible(peerHello);
     const isRejected = code !== "closed" && code !== "timeout";
     const summary = !isRejected
       ? `cannot establish a connection with ${remote}`
@@ -209,6 +215,7 @@ export class PeerConnector {
       level: BENIGN_FAILURES.has(code) ? "debug" : isSelfDuplicated ? "error" : "warn",
       event: isRejected ? "peer_rejected" : "peer_unreachable",
       message: `${summary}: ${reason}`,
+      ...(code === "protocol" && { action: INCOMPATIBLE_ACTION }),
       throttleBy: `${remote} ${code}`,
       remote,
       code,

@@ -4,7 +4,6 @@ import { formatHostAndPort, isWildcard } from "../../config/values.ts";
 import { type NodeId, nodeName } from "../../core/node-id.ts";
 import type { PeerDescription } from "../../core/ports/transport.ts";
 import type { HandshakeRejection, Hello } from "../../core/rpc/handshake.ts";
-import { EARLY_PEER_REASON, type Protocol3Gate } from "../../migrations/protocol-3.ts";
 import { newPeerCounters, type PeerCounters, type PeerLink } from "./connection.ts";
 import { parsePeerAddress, type PeerAddress } from "./dialer.ts";
 
@@ -26,8 +25,6 @@ export interface Peer {
   foreground: PeerLink | undefined;
   bulk: PeerLink | undefined;
   bulkTimer: NodeJS.Timeout | undefined;
-  /** Set if the peer announced protocol 3 when it last connected. */
-  gate: Protocol3Gate | undefined;
   /** When the peer was last connected. Meaningful only while it is disconnected. */
   lastSeenMs: number;
   readonly counters: PeerCounters;
@@ -40,6 +37,8 @@ export class PeerRegistry {
   readonly #peers = new Map<NodeId, Peer>();
   /** Slots reserved for outbound connections that the peer has not accepted yet. */
   readonly #reserved = new Map<NodeId, Socket>();
+  /** The peers that were refused for their protocol, and when that last happened. At most `maxPeers`. */
+  readonly #incompatible = new Map<NodeId, { readonly hello: Hello; readonly refusedMs: number }>();
   #descriptions: readonly PeerDescription[] | undefined;
 
   constructor(self: NodeId, maxPeers: number, log: Log) {
@@ -59,8 +58,6 @@ export class PeerRegistry {
   /** Admits or rejects an authenticated peer. May reserve the peer's slot if this node dialed. */
   admit(peerHello: Hello, socket: Socket, dialed: boolean): HandshakeRejection | undefined {
     const peer = this.#peers.get(peerHello.nodeId);
-    if (peer?.gate?.isRefused === true && peer.hello.incarnation === peerHello.incarnation)
-      return { code: "protocol", reason: EARLY_PEER_REASON };
     const live = peer?.foreground;
     if (live !== undefined && live.peer.incarnation !== peerHello.incarnation)
       return this.#rejectDuplicate(live, peerHello, socket);
@@ -91,6 +88,7 @@ export class PeerRegistry {
   /** Stores a connected peer's hello. Returns the peer, and its previous address if that has changed. */
   record(peerHello: Hello, socket: Socket): { peer: Peer; previousAddress: PeerAddress | undefined } {
     this.invalidateDescriptions();
+    this.#incompatible.delete(peerHello.nodeId);
     const address = reachableAddress(peerHello.address, socket);
     const existing = this.#peers.get(peerHello.nodeId);
     if (existing !== undefined) {
@@ -106,7 +104,6 @@ export class PeerRegistry {
       foreground: undefined,
       bulk: undefined,
       bulkTimer: undefined,
-      gate: undefined,
       lastSeenMs: performance.now(),
       counters: newPeerCounters(),
     };
@@ -126,12 +123,38 @@ export class PeerRegistry {
     }
   }
 
+  /** Lists a peer that has no protocol in common with this node, so that the status does not report it as dead. */
+  recordIncompatible(hello: Hello): void {
+    const id = hello.nodeId;
+    if (id === this.#self || this.#peers.get(id)?.foreground !== undefined) return;
+    if (!this.#incompatible.has(id) && this.#incompatible.size >= this.#maxPeers) return;
+    this.#incompatible.set(id, { hello, refusedMs: performance.now() });
+    this.invalidateDescriptions();
+  }
+
+  /** Forgets the incompatible peers that have not dialed for `afterMs`, because they may have stopped. */
+  expireIncompatible(afterMs: number): void {
+    for (const [id, { refusedMs }] of this.#incompatible) {
+      if (performance.now() - refusedMs <= afterMs) continue;
+      this.#incompatible.delete(id);
+      this.invalidateDescriptions();
+    }
+  }
+
   invalidateDescriptions(): void {
     this.#descriptions = undefined;
   }
 
   descriptions(): readonly PeerDescription[] {
-    this.#descriptions ??= [...this.#peers.values()].map(describe).sort((a, b) => (a.id < b.id ? -1 : 1));
+    this.#descriptions ??= [
+      ...this.#peers
+        .values()
+        .filter(({ id }) => !this.#incompatible.has(id))
+        .map(({ hello, address, foreground }) => describe(hello, address, foreground !== undefined)),
+      ...this.#incompatible
+        .values()
+        .map(({ hello }) => ({ ...describe(hello, hello.address, false), isIncompatible: true })),
+    ].sort((a, b) => (a.id < b.id ? -1 : 1));
     return this.#descriptions;
   }
 
@@ -162,10 +185,9 @@ export class PeerRegistry {
   }
 }
 
-function describe(peer: Peer): PeerDescription {
-  const { name, clientAddress, zone, version } = peer.hello;
-  const connected = peer.foreground !== undefined;
-  return { id: peer.id, name, address: peer.address, clientAddress, zone, version, connected };
+function describe(hello: Hello, address: string, connected: boolean): PeerDescription {
+  const { nodeId: id, name, clientAddress, zone, version } = hello;
+  return { id, name, address, clientAddress, zone, version, connected };
 }
 
 /** If a peer advertises a wildcard address, substitutes the host that its connection comes from. */

@@ -49,11 +49,14 @@ export interface PeerDescription {
   /** The software version, for display. */
   readonly version: string;
   readonly connected: boolean;
+  /** Set while the peer keeps dialing, and is refused because it has no protocol in common with this node. */
+  readonly isIncompatible?: boolean;
 }
 
 export interface PeerDirectory {
   /**
-   * Every peer that has completed a handshake since this process started, connected or not, ordered by ID.
+   * Every peer that has completed a handshake since this process started, connected or not, and every incompatible
+   * one, ordered by ID.
    */
   peers(): readonly PeerDescription[];
   /**

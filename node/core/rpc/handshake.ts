@@ -58,8 +58,8 @@ export type LinkChannel = "foreground" | "bulk";
  * down to OLDEST_PROTOCOL_VERSION, so that a cluster can be upgraded one node at a time.
  */
 export const PROTOCOL_VERSION = 5;
-/** It has the messages of version 4, but was also announced with other records (node/migrations/protocol-3.ts). */
-export const OLDEST_PROTOCOL_VERSION = 3;
+/** The protocol of the previous version. node/migrations/protocols.ts lists what it lacks. */
+export const OLDEST_PROTOCOL_VERSION = 5;
 export const AUTH_HMAC_SHA256 = "hmac-sha256";
 const MAX_HELLO_BYTES = 4096;
 const MIN_NONCE_BYTES = 16;

@@ -2,6 +2,7 @@ import { spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { appendFileSync, existsSync, readdirSync, readFileSync, statSync } from "node:fs";
 import path from "node:path";
+import { OLDEST_PROTOCOL_VERSION } from "../../../node/core/rpc/handshake.ts";
 
 /** Has a line `SHA-256 NAME` for each golden file and each fixture. Lines are only ever added. */
 export const CHECKSUMS = "checksums.txt";
@@ -27,9 +28,15 @@ export function findAltered(fixtures: string): string[] {
   return [...new Set([...recorded.keys(), ...listFixtures(fixtures)])].flatMap((name) => {
     const target = path.join(fixtures, name);
     if (!recorded.has(name)) return [`${name} is not listed in ${CHECKSUMS}`];
-    if (!existsSync(target)) return [`${name} was removed`];
+    if (!existsSync(target)) return isRetired(name) ? [] : [`${name} was removed`];
     return checksumOf(target) === recorded.get(name) ? [] : [`${name} was changed`];
   });
+}
+
+/** Nobody stores a peer message, so the fixture of a protocol goes when the nodes stop speaking it. */
+function isRetired(name: string): boolean {
+  const protocol = /^formats\/protocol-(\d+)$/.exec(name)?.[1];
+  return protocol !== undefined && Number(protocol) < OLDEST_PROTOCOL_VERSION;
 }
 
 /** Lists the fixtures that have never had a checksum, and returns their names. */

@@ -20,7 +20,7 @@ const EMPTY = new Uint8Array(0);
  * members find in their bucket indexes, so a bucket can outlast its last key until every replica has the delete.
  *
  * Invariant: the listing passes a bucket only if R owners of every partition have looked for it. If too few can, as
- * during an upgrade or the rebuild of an index, the listing starts again as a scan, and may then repeat buckets.
+ * while an index is built, the listing starts again as a scan, and may then repeat buckets.
  */
 export async function readBucketPage(request: PageRequest, deps: PageDeps & ReadDeps): Promise<PageResult> {
   const plan = planRequest({ ...request, ...anyKey }, deps);

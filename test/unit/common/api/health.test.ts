@@ -73,6 +73,16 @@ describe("cluster health", () => {
     expect(evaluateHealth(onlyDeparted).status).to.equal("degraded");
   });
 
+  it("advises upgrading nodes of an incompatible version, and never forgetting them", () => {
+    const refused = { ...down, reason: "incompatible_protocol" };
+    const { issues } = evaluateHealth(makeSnapshot({ 2: refused, 3: refused, 4: down }, unwritable));
+    expect(issues.map(({ code }) => code)).to.have.members(["quorum_lost", "write_quorum_lost", "node_down"]);
+    for (const { action } of issues)
+      expect(action)
+        .to.match(/node-2 and node-3 .* Stop all nodes of the older version/)
+        .and.not.include("forget");
+  });
+
   it("advises a running spare as the replacement of a forgotten member", () => {
     const snapshot = makeSnapshot({ 2: { ...down, forgotten: true } });
     const nodes = [...snapshot.nodes, makeNode(5, { membership: "none", state: "no_ring" })];

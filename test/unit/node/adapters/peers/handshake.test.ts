@@ -10,10 +10,16 @@ import { expect } from "chai";
 import { ClusterSecret } from "../../../../../node/adapters/secret.ts";
 import type { NodeId } from "../../../../../node/core/node-id.ts";
 import { FRAME, linkFrame } from "../../../../../node/core/rpc/frames.ts";
-import { encodeHello, type Hello } from "../../../../../node/core/rpc/handshake.ts";
+import {
+  encodeHello,
+  type Hello,
+  OLDEST_PROTOCOL_VERSION,
+  PROTOCOL_VERSION,
+} from "../../../../../node/core/rpc/handshake.ts";
 import { ENDPOINT_IDS } from "../../../../../node/core/rpc/endpoint.ts";
 import * as exchange from "../../../../../node/core/rpc/handshake.ts";
 import { certificate } from "../../../../support/certificates.ts";
+import { DESCRIPTIONS, FORMATS } from "../../../../support/formats/fixture.ts";
 import { FakeClock } from "../../../fake-clock.ts";
 import { until } from "../../../../support/until.ts";
 import {
@@ -89,39 +95,58 @@ describe("peer handshake", () => {
   it("rejects an unsupported protocol version and lists the supported ones", async () => {
     const node = await startNode();
     const { socket, received } = await openTls(node.transport.listening);
-    socket.write(exchange.helloMessage(encodeHello({ ...hello(), minProtocol: 7, maxProtocol: 9 })));
+    socket.write(exchange.helloMessage(encodeHello({ ...hello(), minProtocol: 70, maxProtocol: 90 })));
     await once(socket, "close");
-    expect(parse(received())).to.deep.equal([
-      {
-        kind: "rejection",
-        rejection: {
-          code: "protocol",
-          reason:
-            "no common protocol version: this node supports 3–5, you support 7–9; this node must be upgraded",
-        },
-      },
-    ]);
-  });
-
-  it("sends a peer no request that its protocol lacks", async () => {
-    const node = await startNode();
-    const sent = [];
-    for (const protocol of [3, 4, 5]) {
-      const id = newNodeId();
-      const { rawSocket } = await handshakeManually(node, id, "first", protocol);
-      sent.push(
-        [ENDPOINT_IDS.page, ENDPOINT_IDS.buckets].map((kind) =>
-          node.transport.send(id, Uint8Array.of(kind), "foreground"),
+    const [message] = parse(received());
+    expect(message).to.have.nested.property("rejection.code", "protocol");
+    expect(message)
+      .to.have.nested.property("rejection.reason")
+      .that.matches(
+        new RegExp(
+          `this node supports (${OLDEST_PROTOCOL_VERSION}–)?${PROTOCOL_VERSION}, you support 70–90; this node must be upgraded$`,
         ),
       );
-      rawSocket.destroy();
-    }
-    expect(sent).to.deep.equal([
-      [true, false],
-      [true, false],
-      [true, true],
-    ]);
   });
+
+  describe("with a peer whose protocol is too old", () => {
+    const id = newNodeId();
+    async function refuse(node: TestNode): Promise<void> {
+      const { socket } = await openTls(node.transport.listening);
+      socket.write(exchange.helloMessage(encodeHello({ ...hello(id), minProtocol: 3, maxProtocol: 4 })));
+      await once(socket, "close");
+    }
+
+    it("logs what to do, and lists the peer as incompatible until it returns upgraded", async () => {
+      const node = await startNode();
+      await refuse(node);
+      const line = node.lines.find(({ event }) => event === "peer_rejected");
+      expect(line).to.include({ code: "protocol", peer: "by-hand" });
+      expect(line?.["action"]).to.include("stop all nodes of the older version");
+      expect(node.events).to.deep.equal([]);
+      expect(node.transport.peers()).to.containSubset([{ id, connected: false, isIncompatible: true }]);
+      await handshakeManually(node, id, "upgraded");
+      expect(node.transport.peers())
+        .to.have.length(1)
+        .and.containSubset([{ id, connected: true }]);
+    });
+
+    it("stops listing it once it no longer dials", async () => {
+      const node = await startNode({ limits: { maxBackoffMs: 50 } });
+      await refuse(node);
+      await until("it is forgotten", () => node.transport.peers().length === 0);
+    });
+  });
+
+  for (let protocol = OLDEST_PROTOCOL_VERSION; protocol <= PROTOCOL_VERSION; protocol++)
+    it(`sends a peer of protocol ${protocol} exactly the requests that its fixture has`, async () => {
+      const [node, id] = [await startNode(), newNodeId()];
+      const fixture = readFileSync(`${FORMATS}/protocol-${protocol}/${DESCRIPTIONS}`, "utf8");
+      await handshakeManually(node, id, "first", protocol);
+      const kinds = Object.values(ENDPOINT_IDS);
+      expect(
+        kinds.filter((kind) => node.transport.send(id, Uint8Array.of(kind), "foreground")),
+      ).to.deep.equal(kinds.filter((kind) => fixture.includes(`"endpoint ${kind}:`)));
+    });
 
   it("rejects a second live process with the same identity and logs an error", async () => {
     const [a, b] = await startPair();
@@ -313,8 +338,8 @@ function failureCount(node: TestNode, code: string): number {
 
 function hello(nodeId: NodeId = newNodeId(), incarnation = "by-hand"): Hello {
   return {
-    minProtocol: 3,
-    maxProtocol: 3,
+    minProtocol: OLDEST_PROTOCOL_VERSION,
+    maxProtocol: PROTOCOL_VERSION,
     features: 0,
     clusterId: "",
     nodeId,
@@ -340,7 +365,12 @@ function parse(bytes: Uint8Array): exchange.HandshakeMessage[] {
 }
 
 /** Performs the handshake manually with the correct secret, and returns the socket for the test to use. */
-async function handshakeManually(node: TestNode, nodeId: NodeId, incarnation: string, maxProtocol = 3) {
+async function handshakeManually(
+  node: TestNode,
+  nodeId: NodeId,
+  incarnation: string,
+  maxProtocol = PROTOCOL_VERSION,
+) {
   const { socket, received } = await openTls(node.transport.listening);
   const ownHello = encodeHello({ ...hello(nodeId, incarnation), maxProtocol });
   socket.write(exchange.helloMessage(ownHello));
