@@ -26,10 +26,17 @@ describe("architecture: documentation", () => {
     expect(danglingLinks(files)).to.deep.equal([]);
   });
 
+  it("names only pages and headings that exist in messages, comments and alerts", () => {
+    // This file names missing pages on purpose.
+    expect(
+      missingPages(files.filter(({ path }) => !import.meta.filename.endsWith(`/${path}`))),
+    ).to.deep.equal([]);
+  });
+
   it("has every page in a section of the home page, which is also the site's sidebar", () => {
     const index = files.find(({ path }) => path === "docs/index.md")!.text;
     const listed = parseSections(index).flatMap(({ pages }) => pages.map((page) => `docs/${page}`));
-    const pages = paths.filter((path) => /^docs\/(?!source)[\w-]+\/[\w-]+\.md$/.test(path));
+    const pages = paths.filter((path) => /^docs\/(?!source|index\.md)(?:[\w-]+\/)?[\w-]+\.md$/.test(path));
     expect(listed).to.include.members(pages);
   });
 
@@ -82,6 +89,21 @@ describe("architecture: documentation", () => {
       "docs/a.md:1: none.md: docs/none.md does not exist",
       "docs/a.md:3: API.md#none: docs/API.md has no such heading",
       "docs/a.md:3: d.png: docs/d.png does not exist",
+    ]);
+  });
+
+  it("reports a message that names a missing page, heading or decision", () => {
+    const pages = [
+      sourceFile("docs/a.md", "# Top\n## no_ring"),
+      sourceFile("docs/decisions/0001-dots.md", ""),
+    ];
+    const good = "See docs/a.md. (../docs/a.md#no_ring), docs/a.md#${code}, docs/decisions/0001 and notes.md";
+    const bad = "See docs/b.md.\nrunbook: docs/a.md#ring\n(docs/decisions/0002) bench/README.md";
+    expect(missingPages([...pages, sourceFile("a.ts", good), sourceFile("b.yaml", bad)])).to.deep.equal([
+      "b.yaml:1: docs/b.md does not exist",
+      "b.yaml:2: docs/a.md has no heading #ring",
+      "b.yaml:3: docs/decisions/0002 does not exist",
+      "b.yaml:3: bench/README.md does not exist",
     ]);
   });
 
@@ -148,6 +170,30 @@ function danglingLinks(files: readonly SourceFile[]): string[] {
         return [`${location}: ${target} has no such heading`];
       }),
     );
+}
+
+/**
+ * Finds pages and headings that any file names by their path from the project's root, but that do not exist. A
+ * decision may be named by its number alone.
+ */
+function missingPages(files: readonly SourceFile[]): string[] {
+  const pages = new Map<string, string>();
+  for (const { path, text } of files.filter((file) => file.path.endsWith(".md")))
+    pages.set(path, text).set(path.replace(/(?<=\/\d{4})-.*/, ""), text);
+  const mentionPattern =
+    /(?<![\w-]\/|[\w-])(docs\/[\w/-]+\.md|docs\/[\w/-]+\/\d{4}\b|\w[\w/-]*\/README\.md)(?:#([\w-]+))?/g;
+  return files.flatMap(({ path, text }) =>
+    // In Markdown, a link is relative to its page, and danglingLinks checks it.
+    [...text.replaceAll(/\]\([^)\s]*\)/g, "").matchAll(mentionPattern)].flatMap((match) => {
+      const [, name = "", heading] = match;
+      const location = `${path}:${lineAt(match.input, match.index)}`;
+      const page = pages.get(name);
+      if (page === undefined) return [`${location}: ${name} does not exist`];
+      return heading === undefined || listAnchors(page).has(heading)
+        ? []
+        : [`${location}: ${name} has no heading #${heading}`];
+    }),
+  );
 }
 
 /**
