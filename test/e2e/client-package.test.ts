@@ -10,7 +10,7 @@ import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
 import { setChangeRetention } from "../support/real/change-retention.ts";
 import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
-import { readBlocks, readReadmeBlocks } from "../support/shell-blocks.ts";
+import { readBlocks } from "../support/shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const run = promisify(execFile);
@@ -82,7 +82,7 @@ describe("the dynamokv npm package", function () {
   }
 
   it("has types with which the README's example compiles", () => {
-    compile("cart.ts", readReadmeBlocks("Use it from code", "js")[0]!);
+    compile("cart.ts", readBlocks("README.md#use-it-from-code", "js")[0]!);
   });
 
   it("runs the feed guide's typed cache in 100 instances, which see a put and its expiry", async () => {

@@ -5,7 +5,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import "../support/real/long-timeouts.ts";
-import { readBlocks, readReadmeBlocks, readShellBlocks } from "../support/shell-blocks.ts";
+import { readBlocks, readShellBlocks } from "../support/shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const GUIDE = "docs/how-to/test-your-application.md";
@@ -75,7 +75,7 @@ describe("the packed clients in a new project, with the default settings of comm
     });
 
     it("has types for each of TypeScript 5's module resolutions", () => {
-      const [imports, ...body] = readReadmeBlocks("Use it from code", "js")[0]!.split("\n");
+      const [imports, ...body] = readBlocks("README.md#use-it-from-code", "js")[0]!.split("\n");
       write("cart.ts", `${imports}\nexport async function main() {${body.join("\n")}}`);
       write("tsconfig.json", `{ "files": ["cart.ts"], "compilerOptions": { "types": [] } }`);
       for (const module of ["commonjs", "node16", "preserve"])

@@ -1,12 +1,21 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { load } from "js-yaml";
-import { readBlocks, readReadmeBlocks, readShellBlocks } from "../support/shell-blocks.ts";
+import { readBlocks, readShellBlocks } from "../support/shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
@@ -27,7 +36,7 @@ const START_SHOP = `./dynamokv local up
 make --old-file=up shop >.local/shop.log 2>&1 &
 trap "kill $!; rm .local/shop.log" EXIT
 curl -sSf --retry 60 --retry-delay 1 --retry-connrefused -o /dev/null http://127.0.0.1:3000`;
-/** The other pages under test, each with a pattern for the last line that its commands print. */
+/** The other pages and sections under test, each with a pattern for the last line that its commands print. */
 const PAGES = {
   "docs/how-to/audit-log.md": /"user":"cluster".*"name":"ada"/,
   "docs/how-to/backups.md": /^\["book"\]\{"bucket":"carts","key":"alice",/,
@@ -99,12 +108,9 @@ describe("the commands in the documentation run as written", function () {
     return out;
   }
 
-  it("covers every tutorial and how-to page that has commands", () => {
-    const pages = ["docs/tutorials", "docs/how-to"].flatMap((directory) =>
-      readdirSync(path.join(ROOT, directory)).map((name) => `${directory}/${name}`),
-    );
-    const withCommands = pages.filter((page) => readShellBlocks(page).length > 0);
-    expect([
+  it("covers every command of the guides", () => {
+    const pages = globSync(["docs/*.md", "docs/{tutorials,how-to}/*.md"], { cwd: ROOT });
+    const covered = [
       ...Object.keys({ ...WALKTHROUGHS, ...PAGES }),
       HOT_KEYS,
       THREE_MACHINES,
@@ -112,18 +118,20 @@ describe("the commands in the documentation run as written", function () {
       TESTING,
       ...GENERATED_CLIENTS,
       ...IN_KUBERNETES,
-    ]).to.have.members(withCommands);
+    ];
+    expect(covered.filter((page) => readShellBlocks(page).length === 0)).to.deep.equal([]);
+    expect(covered.flatMap(readShellBlocks)).to.have.members(pages.flatMap(readShellBlocks));
   });
 
   it("README.md, with every command run twice", async () => {
-    const blocks = ["Quick start", "Use it from code"].flatMap((heading) => readReadmeBlocks(heading, "sh"));
+    const blocks = ["README.md#quick-start", "README.md#use-it-from-code"].flatMap(readShellBlocks);
     // test/kubernetes/other-installs.test.ts runs the first Kubernetes block. The second needs Docker.
     expect([
       ...blocks,
-      ...readReadmeBlocks("How it works", "sh"),
-      ...readReadmeBlocks("Run in Kubernetes", "sh"),
+      ...readBlocks("README.md#how-it-works", "sh"),
+      ...readBlocks("README.md#run-in-kubernetes", "sh"),
     ]).to.have.members(readShellBlocks("README.md"));
-    writeFileSync(path.join(checkout, "myapp/shop.mjs"), readReadmeBlocks("Use it from code", "js")[0]!);
+    writeFileSync(path.join(checkout, "myapp/shop.mjs"), readBlocks("README.md#use-it-from-code", "js")[0]!);
     const commands = `${blocks.join("")}node myapp/shop.mjs`
       .replace("make up", "./dynamokv local up")
       .split("\n");
@@ -137,7 +145,7 @@ describe("the commands in the documentation run as written", function () {
   });
 
   it("README.md makes two siblings and resolves them", async () => {
-    const [first, second, get, resolve] = readReadmeBlocks("How it works", "sh")[0]!.split("\n");
+    const [first, second, get, resolve] = readBlocks("README.md#how-it-works", "sh")[0]!.split("\n");
     const conflict = await shell(`./dynamokv local up; ${first}; ${second}; ! ${get} 2>&1`);
     expect(conflict).to.include("2 siblings").and.include('["milk"]').and.include('["tea"]');
     await shell(resolve!.replace("CONTEXT", /VALUE --context (\S+)/.exec(conflict)![1]!));

@@ -14,11 +14,16 @@ import { until } from "../support/until.ts";
 import { expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
+const CARTS = "docs/how-to/carts.md";
+const INBOX = "docs/how-to/inbox.md";
+const RATE_LIMITS = "docs/how-to/rate-limits.md";
+const FLAGS = "docs/how-to/feature-flags.md";
+
 const example = (name: string): string => fileURLToPath(new URL(`../../examples/${name}`, import.meta.url));
 
 /** Runs the guide's block of JavaScript that contains `text`, with these variables, and then evaluates `result`. */
 function runBlock<T = void>(guide: string, text: string, variables: object, result = ""): Promise<T> {
-  const block = readBlocks(`docs/how-to/${guide}.md`, "js").find((each) => each.includes(text))!;
+  const block = readBlocks(guide, "js").find((each) => each.includes(text))!;
   const source = `async ({ ${Object.keys(variables).join()} }) => { ${block}\nreturn ${result}; }`;
   return (runInThisContext(source) as (variables: object) => Promise<T>)(variables);
 }
@@ -57,7 +62,7 @@ describe("cluster: the code of the guides", () => {
     it("empties a full cart, except for what is added during the payment", async () => {
       const cart = client.document("guide-carts.doc", "full");
       await cart.put({ items: products(1_999) });
-      await runBlock("carts", "charge(", { cart, charge: () => cart.increment(["items", "tea"]) });
+      await runBlock(CARTS, "charge(", { cart, charge: () => cart.increment(["items", "tea"]) });
       expect(await cart.get()).to.deep.equal({ items: { tea: 1 } });
     });
 
@@ -65,7 +70,7 @@ describe("cluster: the code of the guides", () => {
       const cart = client.document("guide-carts.doc", "typed");
       for (const milk of [1.5, "2"]) {
         await cart.put({ items: { milk } });
-        const checkout = runBlock("carts", "charge(", { cart, charge: () => expect.fail("charged") });
+        const checkout = runBlock(CARTS, "charge(", { cart, charge: () => expect.fail("charged") });
         expect(await checkout.catch(String)).to.include("whole number");
       }
     });
@@ -105,19 +110,19 @@ describe("cluster: the code of the guides", () => {
     for (const sort of "abcdef") await inbox.put(sort, "x".repeat(600_000));
     const shown: unknown[] = [];
     const console = { log: (sort: string) => shown.push(sort) };
-    await runBlock("inbox", ".range(", { client: { items: () => inbox }, console });
+    await runBlock(INBOX, ".range(", { client: { items: () => inbox }, console });
     const controller = new AbortController();
     const render = (_: unknown, isTruncated: boolean): void => {
       shown.push(isTruncated);
       controller.abort();
     };
-    await runBlock("inbox", ".watchRange(", { inbox, render, signal: controller.signal });
+    await runBlock(INBOX, ".watchRange(", { inbox, render, signal: controller.signal });
     expect(shown).to.deep.equal(["f", "e", "d", "c", "b", "a", true]);
   });
 
   it("refuses a user's flood without queueing it", async () => {
     type IsAllowed = (user: string) => Promise<boolean>;
-    const isAllowed = await runBlock<IsAllowed>("rate-limits", "isAllowed", { client }, "isAllowed");
+    const isAllowed = await runBlock<IsAllowed>(RATE_LIMITS, "isAllowed", { client }, "isAllowed");
     const answers = await Promise.all(Array.from({ length: 4_000 }, () => isAllowed("flooder")));
     expect(answers.filter(Boolean)).to.have.length(100);
     const counter = client.document("limits.doc", "flooder");
@@ -131,7 +136,7 @@ describe("cluster: the code of the guides", () => {
     const console = { warn: () => (warnings += 1) };
     type Flags = [follow: (signal: AbortSignal) => Promise<void>, isOn: () => unknown];
     const result = "[followFlags, () => flags.newCheckout]";
-    const [follow, isOn] = await runBlock<Flags>("feature-flags", "watch(", { client, console }, result);
+    const [follow, isOn] = await runBlock<Flags>(FLAGS, "watch(", { client, console }, result);
     await client.put("config.lww", "flags", { newCheckout: true });
     const controller = new AbortController();
     const following = follow(controller.signal);

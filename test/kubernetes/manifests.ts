@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "chai";
 import { loadAll } from "js-yaml";
-import { readBlocks, readReadmeBlocks } from "../support/shell-blocks.ts";
+import { readBlocks } from "../support/shell-blocks.ts";
 import { helm, kubectl, run } from "../support/kubectl/kubectl.ts";
 import { until } from "../support/kubectl/until.ts";
 
@@ -46,8 +46,8 @@ describe("kubernetes: the manifests", function () {
   it("accepts the examples, and the manifests in the README and the guides", async () => {
     const texts = [
       ...globSync("examples/*.yaml").map((file) => readFileSync(file, "utf8")),
-      /<<EOF\n([^]*?)EOF/.exec(readReadmeBlocks("Run in Kubernetes", "sh").join(""))![1]!,
-      ...globSync("docs/*/*.md").flatMap((page) => readBlocks(page, "yaml")),
+      /<<EOF\n([^]*?)EOF/.exec(readBlocks("README.md#run-in-kubernetes", "sh").join(""))![1]!,
+      ...globSync(["docs/*.md", "docs/*/*.md"]).flatMap((page) => readBlocks(page, "yaml")),
     ];
     const objects = texts
       .filter((text) => /^apiVersion:/m.test(text))

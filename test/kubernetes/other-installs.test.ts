@@ -6,7 +6,7 @@ import { readFile, rm } from "node:fs/promises";
 
 import { expect } from "chai";
 
-import { readReadmeBlocks } from "../support/shell-blocks.ts";
+import { readBlocks } from "../support/shell-blocks.ts";
 import {
   requireEnv,
   installOperator,
@@ -83,11 +83,11 @@ describe("kubernetes: other installation methods", function () {
     });
 
     it("runs the README's commands twice, and kubectl prints the table that it shows", async () => {
-      const script = readReadmeBlocks("Run in Kubernetes", "sh")[0]!.replace(
+      const script = readBlocks("README.md#run-in-kubernetes", "sh")[0]!.replace(
         /^IMAGE=.*$/m,
         `IMAGE=${image()}`,
       );
-      const [prompt = "", ...table] = readReadmeBlocks("Run in Kubernetes", "console")[0]!.split("\n");
+      const [prompt = "", ...table] = readBlocks("README.md#run-in-kubernetes", "console")[0]!.split("\n");
       const shell = (commands: string): Promise<string> =>
         run("bash", ["-euo", "pipefail", "-c", commands], {
           directory: projectFile(""),
