@@ -37,7 +37,7 @@ export default defineConfig({
     logo: "/logo.svg",
     nav: [
       { text: "Get started", link: "/how-to/run-locally" },
-      { text: "Concepts", link: "/concepts/ring" },
+      { text: "How it works", link: "/how-it-works" },
       { text: "Operate", link: "/how-to/production-checklist" },
       { text: "HTTP API", link: "/reference/http-api" },
       { text: "CRDs", link: "/reference/crds" },

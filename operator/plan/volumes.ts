@@ -437,7 +437,7 @@ export function explainLoss(observed: ObservedState, node: NodeView): string | u
 
 /**
  * Whether the current ring change is blocked by members whose volumes are lost. The cutover needs N−W+1 of
- * each partition's previous owners, and completion needs N−R+1 (docs/concepts/membership.md). Joining nodes do
+ * each partition's previous owners, and completion needs N−R+1 (docs/how-it-works.md#membership-changes). Joining nodes do
  * not count. Any member that stays may gain replicas, even during a join, so each one is considered necessary
  * for the cutover.
  */

@@ -41,7 +41,7 @@ const PAGES = {
   "docs/how-to/audit-log.md": /"user":"cluster".*"name":"ada"/,
   "docs/how-to/backups.md": /^\["book"\]\{"bucket":"carts","key":"alice",/,
   "docs/how-to/carts.md": /^\{"items":\{"tea":1\}\}$/,
-  "docs/how-to/choose-r-and-w.md": /^on$/,
+  "docs/how-it-works.md#choose-r-and-w": /^on$/,
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
   "docs/how-to/feature-flags.md": /^\{"newCheckout":true\}$/,
   "docs/how-to/inbox.md": /^2026-12-20T17:45:00Z_90c1$/,
@@ -54,6 +54,8 @@ const PAGES = {
   "docs/how-to/undo-a-mistake.md": /^\["pen","ink"\]\["jam"\]$/,
   "docs/how-to/users.md": /^Clients without a password have no access\.$/,
 };
+/** Its last command needs a context that an earlier one prints. */
+const SIBLINGS = "docs/how-it-works.md#concurrent-writes";
 /** Looks for a failed request, which its test must first cause. */
 const HOT_KEYS = "docs/how-to/hot-keys.md";
 /** Needs three machines, so three-machines.test.ts covers it. */
@@ -112,6 +114,7 @@ describe("the commands in the documentation run as written", function () {
     const pages = globSync(["docs/*.md", "docs/{tutorials,how-to}/*.md"], { cwd: ROOT });
     const covered = [
       ...Object.keys({ ...WALKTHROUGHS, ...PAGES }),
+      SIBLINGS,
       HOT_KEYS,
       THREE_MACHINES,
       TLS,
@@ -126,11 +129,9 @@ describe("the commands in the documentation run as written", function () {
   it("README.md, with every command run twice", async () => {
     const blocks = ["README.md#quick-start", "README.md#use-it-from-code"].flatMap(readShellBlocks);
     // test/kubernetes/other-installs.test.ts runs the first Kubernetes block. The second needs Docker.
-    expect([
-      ...blocks,
-      ...readBlocks("README.md#how-it-works", "sh"),
-      ...readBlocks("README.md#run-in-kubernetes", "sh"),
-    ]).to.have.members(readShellBlocks("README.md"));
+    expect([...blocks, ...readBlocks("README.md#run-in-kubernetes", "sh")]).to.have.members(
+      readShellBlocks("README.md"),
+    );
     writeFileSync(path.join(checkout, "myapp/shop.mjs"), readBlocks("README.md#use-it-from-code", "js")[0]!);
     const commands = `${blocks.join("")}node myapp/shop.mjs`
       .replace("make up", "./dynamokv local up")
@@ -144,8 +145,8 @@ describe("the commands in the documentation run as written", function () {
     );
   });
 
-  it("README.md makes two siblings and resolves them", async () => {
-    const [first, second, get, resolve] = readBlocks("README.md#how-it-works", "sh")[0]!.split("\n");
+  it(SIBLINGS, async () => {
+    const [first, second, get, resolve] = readShellBlocks(SIBLINGS)[0]!.split("\n");
     const conflict = await shell(`./dynamokv local up; ${first}; ${second}; ! ${get} 2>&1`);
     expect(conflict).to.include("2 siblings").and.include('["milk"]').and.include('["tea"]');
     await shell(resolve!.replace("CONTEXT", /VALUE --context (\S+)/.exec(conflict)![1]!));
