@@ -1,4 +1,4 @@
-// A store for express-session that can list and end all sessions of a user (docs/how-to/log-out-everywhere.md).
+// A store for express-session that can list and end all sessions of a user (docs/recipes.md#log-a-user-out-everywhere).
 // A session's ID is USER.SECRET, and the session is the item HASH-OF-SECRET of the key USER.
 import { createHash, randomBytes } from "node:crypto";
 import { callbackify, promisify } from "node:util";

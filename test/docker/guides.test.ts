@@ -12,7 +12,7 @@ import { readBlocks } from "../support/shell-blocks.ts";
 import { until, WAIT_TIMEOUT_MS } from "../support/until.ts";
 
 const RUN_LOCALLY = "docs/how-to/run-locally.md";
-const TESTING = "docs/how-to/test-your-application.md";
+const TESTING = "docs/recipes.md#test-your-application";
 
 /** An application's test, which uses both variables of the Compose file. */
 const APPLICATION_TEST = `

@@ -63,7 +63,7 @@ describe("the CLI as a dependency of a project", function () {
       git -c user.name=test -c user.email=test@example.com -c commit.gpgSign=false --work-tree="$ROOT" commit -qm test`,
       { GIT_DIR: repository },
     );
-    const [install] = readShellBlocks("docs/how-to/test-your-application.md");
+    const [install] = readShellBlocks("docs/recipes.md#test-your-application");
     shell(install!, { KV_REPOSITORY: pathToFileURL(repository).href });
     expectWorkingCommand();
   });

@@ -8,7 +8,7 @@ import "../support/real/long-timeouts.ts";
 import { readBlocks, readShellBlocks } from "../support/shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
-const GUIDE = "docs/how-to/test-your-application.md";
+const GUIDE = "docs/recipes.md#test-your-application";
 const TIMEOUT_MS = 600_000;
 
 /** Jest's sandbox has its own Error, Date and Object, which differ from those of Node.js's modules. */

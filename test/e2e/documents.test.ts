@@ -44,13 +44,14 @@ const PAGES = {
   "docs/how-it-works.md#choose-r-and-w": /^on$/,
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
   "docs/how-to/feature-flags.md": /^\{"newCheckout":true\}$/,
-  "docs/how-to/inbox.md": /^2026-12-20T17:45:00Z_90c1$/,
-  "docs/how-to/log-out-everywhere.md": /^ada$/,
+  "docs/recipes.md#keep-an-inbox-in-order": /^2026-12-20T17:45:00Z_90c1$/,
+  "docs/recipes.md#log-a-user-out-everywhere": /^404$/,
   "docs/how-to/quotas.md": /^uploads .*10(\.0)? GiB/,
-  "docs/how-to/rate-limits.md": /^1$/,
+  "docs/recipes.md#limit-the-rate-of-requests": /^1$/,
   "docs/how-to/redis-clients.md": /^1$/,
   "docs/how-to/run-locally.md": /^hello$/,
-  "docs/how-to/sessions.md": /^404$/,
+  "docs/recipes.md#find-a-value-by-a-second-attribute": /^ada$/,
+  "docs/recipes.md#store-sessions": /^404$/,
   "docs/how-to/undo-a-mistake.md": /^\["pen","ink"\]\["jam"\]$/,
   "docs/how-to/users.md": /^Clients without a password have no access\.$/,
 };
@@ -63,7 +64,7 @@ const THREE_MACHINES = "docs/how-to/three-machines.md";
 /** documented-ca.test.ts covers it. */
 const TLS = "docs/how-to/tls-and-secrets.md";
 /** client-projects.ts covers its commands and fixtures. */
-const TESTING = "docs/how-to/test-your-application.md";
+const TESTING = "docs/recipes.md#test-your-application";
 /** test/support/clients/guides.ts covers them. */
 const GENERATED_CLIENTS = ["docs/how-to/go.md", "docs/how-to/java.md"];
 /** These need Kubernetes, so other-installs.test.ts and applications.test.ts in test/kubernetes cover them. */

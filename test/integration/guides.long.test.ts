@@ -15,8 +15,8 @@ import { expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
 const CARTS = "docs/how-to/carts.md";
-const INBOX = "docs/how-to/inbox.md";
-const RATE_LIMITS = "docs/how-to/rate-limits.md";
+const INBOX = "docs/recipes.md#keep-an-inbox-in-order";
+const RATE_LIMITS = "docs/recipes.md#limit-the-rate-of-requests";
 const FLAGS = "docs/how-to/feature-flags.md";
 
 const example = (name: string): string => fileURLToPath(new URL(`../../examples/${name}`, import.meta.url));
