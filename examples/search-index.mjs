@@ -1,4 +1,4 @@
-// Keeps a SQLite full-text index in step with the bucket "regions" (docs/how-to/follow-changes.md).
+// Keeps a SQLite full-text index in step with the bucket "regions" (docs/watches-and-feeds.md#follow-a-bucket).
 // Needs Node.js 26 or later, and the cluster's address in DYNAMOKV_ENDPOINTS.
 import { DatabaseSync } from "node:sqlite";
 import { setTimeout as sleep } from "node:timers/promises";

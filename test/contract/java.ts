@@ -111,7 +111,7 @@ describe("the Java client in an application", function () {
   it("follows a feature flag as the guide says, and keeps it after a typo", async () => {
     writeFileSync(
       path.join(scratch, "Flags.java"),
-      readBlocks("docs/how-to/feature-flags.md", "java").join("\n"),
+      readBlocks("docs/watches-and-feeds.md#watch-a-key", "java").join("\n"),
     );
     await client.put("config.lww", "flags", { newCheckout: false });
     await withProgram(`java -cp '${FILES}/classes:${FILES}/lib/*' Flags.java`, {}, async (untilPrinted) => {

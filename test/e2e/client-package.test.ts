@@ -86,7 +86,7 @@ describe("the dynamokv npm package", function () {
   });
 
   it("runs the feed guide's typed cache in 100 instances, which see a put and its expiry", async () => {
-    compile("cache.ts", readBlocks("docs/how-to/follow-changes.md", "ts")[0]!);
+    compile("cache.ts", readBlocks("docs/watches-and-feeds.md#follow-a-bucket", "ts")[0]!);
     await setChangeRetention(harness, 1, ["products.lww", "1h"]);
     const program = `import { mock } from "node:test";
       import { setTimeout as sleep } from "node:timers/promises";

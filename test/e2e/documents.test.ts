@@ -23,7 +23,7 @@ const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 const WALKTHROUGHS = {
   "docs/how-to/compare-and-set.md":
     /^204\n412\ntaken by 17\n5 tickets sold\n204\nworker-1 has token \d+\nworker-2 has token \d+$/m,
-  "docs/how-to/follow-changes.md":
+  "docs/watches-and-feeds.md#follow-a-bucket":
     /^\d{4,}\n[^]*"key":"AD-02","siblings":\[\][^]*^BR-SP São Paulo\n(?:(?!XX-AT).*\n)*XX-AT Atlantis\n(?:(?!XX-AT|BR-SP ).*\n)*CH-ZH Zürich$/m,
   "docs/how-to/migrate.md": /^- SADD .*TOOLARGE[^]*^0{19}2\n0{18}10\n.*"parcel":1234567890123456789/m,
   "docs/tutorials/cart-in-nodejs.md":
@@ -43,7 +43,7 @@ const PAGES = {
   "docs/how-to/carts.md": /^\{"items":\{"tea":1\}\}$/,
   "docs/how-it-works.md#choose-r-and-w": /^on$/,
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
-  "docs/how-to/feature-flags.md": /^\{"newCheckout":true\}$/,
+  "docs/watches-and-feeds.md#watch-a-key": /^\{"newCheckout":true\}$/,
   "docs/recipes.md#keep-an-inbox-in-order": /^2026-12-20T17:45:00Z_90c1$/,
   "docs/recipes.md#log-a-user-out-everywhere": /^404$/,
   "docs/how-to/quotas.md": /^uploads .*10(\.0)? GiB/,

@@ -17,7 +17,7 @@ import { useSharedCluster } from "./shared-cluster.ts";
 const CARTS = "docs/how-to/carts.md";
 const INBOX = "docs/recipes.md#keep-an-inbox-in-order";
 const RATE_LIMITS = "docs/recipes.md#limit-the-rate-of-requests";
-const FLAGS = "docs/how-to/feature-flags.md";
+const FLAGS = "docs/watches-and-feeds.md#watch-a-key";
 
 const example = (name: string): string => fileURLToPath(new URL(`../../examples/${name}`, import.meta.url));
 

@@ -75,7 +75,10 @@ export function describeGuides({ withGenerators }: { withGenerators: boolean }):
       it("follows a feature flag in Go, and keeps it after a typo", async () => {
         const app = path.join(scratch, "flags");
         mkdirSync(app);
-        writeFileSync(path.join(app, "main.go"), readBlocks("docs/how-to/feature-flags.md", "go").join("\n"));
+        writeFileSync(
+          path.join(app, "main.go"),
+          readBlocks("docs/watches-and-feeds.md#watch-a-key", "go").join("\n"),
+        );
         await shell(
           `go mod init myapp; go mod edit -replace "dynamokv.io/client/go=${ROOT}client/go"; go mod tidy; go build`,
           app,
