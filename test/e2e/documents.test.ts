@@ -46,14 +46,14 @@ const PAGES = {
   "docs/watches-and-feeds.md#watch-a-key": /^\{"newCheckout":true\}$/,
   "docs/recipes.md#keep-an-inbox-in-order": /^2026-12-20T17:45:00Z_90c1$/,
   "docs/recipes.md#log-a-user-out-everywhere": /^404$/,
-  "docs/how-to/quotas.md": /^uploads .*10(\.0)? GiB/,
+  "docs/users.md#quotas": /^uploads .*10(\.0)? GiB/,
   "docs/recipes.md#limit-the-rate-of-requests": /^1$/,
   "docs/how-to/redis-clients.md": /^1$/,
   "docs/how-to/run-locally.md": /^hello$/,
   "docs/recipes.md#find-a-value-by-a-second-attribute": /^ada$/,
   "docs/recipes.md#store-sessions": /^404$/,
   "docs/how-to/undo-a-mistake.md": /^\["pen","ink"\]\["jam"\]$/,
-  "docs/how-to/users.md": /^Clients without a password have no access\.$/,
+  "docs/users.md#manage-users": /^Clients without a password have no access\.$/,
 };
 /** Its last command needs a context that an earlier one prints. */
 const SIBLINGS = "docs/how-it-works.md#concurrent-writes";

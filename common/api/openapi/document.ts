@@ -99,7 +99,7 @@ export function openApiDocument(
 const ADMINISTRATOR = {
   type: "http",
   scheme: "basic",
-  description: "The name and password of a user with an admin permission. See docs/how-to/users.md.",
+  description: "The name and password of a user with an admin permission. See docs/users.md.",
 };
 
 const TOKEN = {
@@ -111,7 +111,7 @@ const TOKEN = {
 const USER = {
   type: "http",
   scheme: "basic",
-  description: "The name and password of a cluster user. See docs/how-to/users.md.",
+  description: "The name and password of a cluster user. See docs/users.md.",
 };
 
 /**
