@@ -2,7 +2,7 @@ import { type Log, pluralize } from "../../common/log.ts";
 
 /**
  * The audit log: administrative actions and failed authentications, as lines with `"audit": true` in the node's
- * log. docs/how-to/audit-log.md describes the fields.
+ * log. docs/security.md#the-audit-log describes the fields.
  *
  * Invariant: an administrator's entries are never rate-limited. All others are, because anyone who reaches a
  * port can cause them, and every dropped entry is counted in an `audit_entries_dropped` line.

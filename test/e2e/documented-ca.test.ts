@@ -12,7 +12,7 @@ import { ScopedTimers } from "../../node/adapters/runtime.ts";
 import { readShellBlocks } from "../support/shell-blocks.ts";
 
 describe("the CA from the TLS instructions", () => {
-  const script = readShellBlocks("docs/how-to/tls-and-secrets.md").find((block) =>
+  const script = readShellBlocks("docs/security.md#enable-tls").find((block) =>
     block.includes("openssl req"),
   )!;
   const names = ["localhost", "127.0.0.1", "::1", "node-1.kv.example", "login.example.com", "192.0.2.1"];

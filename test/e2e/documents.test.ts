@@ -38,7 +38,7 @@ trap "kill $!; rm .local/shop.log" EXIT
 curl -sSf --retry 60 --retry-delay 1 --retry-connrefused -o /dev/null http://127.0.0.1:3000`;
 /** The other pages and sections under test, each with a pattern for the last line that its commands print. */
 const PAGES = {
-  "docs/how-to/audit-log.md": /"user":"cluster".*"name":"ada"/,
+  "docs/security.md#the-audit-log": /"user":"cluster".*"name":"ada"/,
   "docs/how-to/backups.md": /^\["book"\]\{"bucket":"carts","key":"alice",/,
   "docs/how-to/carts.md": /^\{"items":\{"tea":1\}\}$/,
   "docs/how-it-works.md#choose-r-and-w": /^on$/,
@@ -62,7 +62,7 @@ const HOT_KEYS = "docs/how-to/hot-keys.md";
 /** Needs three machines, so three-machines.test.ts covers it. */
 const THREE_MACHINES = "docs/how-to/three-machines.md";
 /** documented-ca.test.ts covers it. */
-const TLS = "docs/how-to/tls-and-secrets.md";
+const TLS = "docs/security.md#enable-tls";
 /** client-projects.ts covers its commands and fixtures. */
 const TESTING = "docs/recipes.md#test-your-application";
 /** test/support/clients/guides.ts covers them. */

@@ -200,7 +200,7 @@ describe("examples on a three-node cluster", function () {
             text
               .replaceAll(`127.0.0.1:808${index}`, client)
               .replaceAll(`port 908${index}`, `port ${admin.split(":")[1]}`),
-          readBlocks("docs/how-to/behind-a-proxy.md", name)[0]!,
+          readBlocks("docs/security.md#run-behind-a-proxy", name)[0]!,
         );
         const file = path.join(scratch, `${name}.conf`);
         writeFileSync(file, settings);
