@@ -17,8 +17,8 @@ const HERO = {
   tagline:
     "Distributed and leaderless, based on Amazon's Dynamo. Run it in Kubernetes with its operator, or on a laptop with one command.",
   actions: [
-    { theme: "brand", text: "Run it locally", link: "/how-to/run-locally" },
-    { theme: "alt", text: "Install in Kubernetes", link: "/how-to/install-in-kubernetes" },
+    { theme: "brand", text: "Run it locally", link: "/install" },
+    { theme: "alt", text: "Install in Kubernetes", link: "/install#in-kubernetes" },
   ],
 };
 
@@ -36,7 +36,7 @@ export default defineConfig({
   themeConfig: {
     logo: "/logo.svg",
     nav: [
-      { text: "Get started", link: "/how-to/run-locally" },
+      { text: "Get started", link: "/install" },
       { text: "How it works", link: "/how-it-works" },
       { text: "Operate", link: "/how-to/production-checklist" },
       { text: "HTTP API", link: "/reference/http-api" },

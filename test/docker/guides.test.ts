@@ -1,17 +1,17 @@
 /** Runs the commands that the guides mark with "Needs Docker". `make test-docker` provides the engine and the image. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect } from "chai";
 import { projectFile, requireEnv } from "../support/kubectl/installed-operator.ts";
 import { run } from "../support/kubectl/kubectl.ts";
 import { assertPrivateNetwork } from "../support/private-network.ts";
-import { readBlocks } from "../support/shell-blocks.ts";
+import { readBlocks, readPage } from "../support/shell-blocks.ts";
 import { until, WAIT_TIMEOUT_MS } from "../support/until.ts";
 
-const RUN_LOCALLY = "docs/how-to/run-locally.md";
+const RUN_LOCALLY = "docs/install.md#on-your-own-machine";
 const TESTING = "docs/recipes.md#test-your-application";
 
 /** An application's test, which uses both variables of the Compose file. */
@@ -78,7 +78,7 @@ describe("the guides on a Docker engine", () => {
   });
 
   it("the guide's volume keeps the data, also if the container is killed", async () => {
-    const volume = /`(-v \S+)`/.exec(readFileSync(projectFile(RUN_LOCALLY), "utf8"))![1]!;
+    const volume = /`(-v \S+)`/.exec(readPage(RUN_LOCALLY))![1]!;
     const url = "http://127.0.0.1:8081/v1/kv/carts";
     const first = await startContainer(volume);
     await shell(`curl -sSf -X PUT -d tea ${url}/ada`);

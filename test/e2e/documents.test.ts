@@ -49,7 +49,7 @@ const PAGES = {
   "docs/users.md#quotas": /^uploads .*10(\.0)? GiB/,
   "docs/recipes.md#limit-the-rate-of-requests": /^1$/,
   "docs/how-to/redis-clients.md": /^1$/,
-  "docs/how-to/run-locally.md": /^hello$/,
+  "docs/install.md#on-your-own-machine": /^hello$/,
   "docs/recipes.md#find-a-value-by-a-second-attribute": /^ada$/,
   "docs/recipes.md#store-sessions": /^404$/,
   "docs/how-to/undo-a-mistake.md": /^\["pen","ink"\]\["jam"\]$/,
@@ -60,7 +60,7 @@ const SIBLINGS = "docs/how-it-works.md#concurrent-writes";
 /** Looks for a failed request, which its test must first cause. */
 const HOT_KEYS = "docs/how-to/hot-keys.md";
 /** Needs three machines, so three-machines.test.ts covers it. */
-const THREE_MACHINES = "docs/how-to/three-machines.md";
+const THREE_MACHINES = "docs/install.md#on-three-machines";
 /** documented-ca.test.ts covers it. */
 const TLS = "docs/security.md#enable-tls";
 /** client-projects.ts covers its commands and fixtures. */
@@ -68,9 +68,11 @@ const TESTING = "docs/recipes.md#test-your-application";
 /** test/support/clients/guides.ts covers them. */
 const GENERATED_CLIENTS = ["docs/how-to/go.md", "docs/how-to/java.md"];
 /** These need Kubernetes, so other-installs.test.ts and applications.test.ts in test/kubernetes cover them. */
-const IN_KUBERNETES = ["install-in-kubernetes", "operate-in-kubernetes", "recovery"].map(
-  (name) => `docs/how-to/${name}.md`,
-);
+const IN_KUBERNETES = [
+  "docs/install.md#in-kubernetes",
+  "docs/how-to/operate-in-kubernetes.md",
+  "docs/how-to/recovery.md",
+];
 
 /** Runs all `sh` blocks of a page in order in one shell, against a fresh cluster on the default ports. */
 describe("the commands in the documentation run as written", function () {
@@ -129,7 +131,7 @@ describe("the commands in the documentation run as written", function () {
 
   it("README.md, with every command run twice", async () => {
     const blocks = ["README.md#quick-start", "README.md#use-it-from-code"].flatMap(readShellBlocks);
-    // test/kubernetes/other-installs.test.ts runs the first Kubernetes block. The second needs Docker.
+    // test/kubernetes/other-installs.test.ts runs the Kubernetes block.
     expect([...blocks, ...readBlocks("README.md#run-in-kubernetes", "sh")]).to.have.members(
       readShellBlocks("README.md"),
     );

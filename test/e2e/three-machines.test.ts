@@ -1,9 +1,10 @@
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
-import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { copyFileSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect } from "chai";
+import { readShellBlocks } from "../support/shell-blocks.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
@@ -13,10 +14,8 @@ describe("the how-to for three machines without Kubernetes", function () {
   const scratch = mkdtempSync(path.join(os.tmpdir(), "dynamokv-machines-"));
   const machines = [1, 2, 3].map((n) => path.join(scratch, String(n)));
   const nodes: ChildProcess[] = [];
-  const [secret, start, bootstrap, use] = [
-    ...readFileSync(path.join(ROOT, "docs/how-to/three-machines.md"), "utf8").matchAll(/```sh\n([^]*?)```/g),
-  ].map(([, block]) =>
-    block!.replaceAll("10.0.0.", "127.0.3.").replaceAll("./dynamokv", path.join(ROOT, "dynamokv")),
+  const [secret, start, bootstrap, use] = readShellBlocks("docs/install.md#on-three-machines").map((block) =>
+    block.replaceAll("10.0.0.", "127.0.3.").replaceAll("./dynamokv", path.join(ROOT, "dynamokv")),
   ) as [string, string, string, string];
 
   after(async () => {

@@ -97,7 +97,7 @@ describe("kubernetes: the manifests", function () {
     it("moves from there to Helm as the guide says, upgrades, and moves back", async () => {
       const image = (): Promise<string> =>
         kubectl(["get", "deployments", "--namespace=dynamokv", "--output=jsonpath={..containers[0].image}"]);
-      const blocks = readBlocks("docs/how-to/install-in-kubernetes.md", "sh");
+      const blocks = readBlocks("docs/install.md#in-kubernetes", "sh");
       const move = blocks.find((block) => block.includes("--take-ownership"))!;
       await run("sh", ["-c", `${move.trim()} --set image.tag=first`], { env: { IMAGE: "dynamokv" } });
       expect(await image()).to.equal("dynamokv:first");

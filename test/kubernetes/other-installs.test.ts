@@ -69,8 +69,7 @@ describe("kubernetes: other installation methods", function () {
     });
 
     it("builds and pushes the image, installs the chart, and gets a cluster that serves puts and gets", async () => {
-      const page = await readFile(projectFile("docs/how-to/install-in-kubernetes.md"), "utf8");
-      const [, commands = ""] = /## Quickstart\n[\s\S]*?```sh\n([\s\S]*?)```/.exec(page) ?? [];
+      const commands = readBlocks("docs/install.md#in-kubernetes", "sh")[0]!;
       // The image is the only value that a reader must replace.
       const script = commands.replace(/^IMAGE=.*$/m, `IMAGE=${image()}`);
       expect(script).to.not.equal(commands);
@@ -111,7 +110,7 @@ describe("kubernetes: other installation methods", function () {
       const template = await readFile(projectFile("deploy/operator.yaml"), "utf8");
       const manifests = template.replaceAll("dynamokv:TAG", pushed);
       expect(manifests.split(pushed), "the operator's image and the default node image").to.have.length(3);
-      // docs/how-to/install-in-kubernetes.md describes this switch from Helm to kubectl.
+      // docs/install.md#in-kubernetes describes this switch from Helm to kubectl.
       await kubectl(["apply", "--server-side", "--force-conflicts", "-f", "-"], { input: manifests });
       await kubectl([
         "-n",

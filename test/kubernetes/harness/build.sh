@@ -79,7 +79,7 @@ build_images() {
 }
 
 [ -f /sys/fs/cgroup/cpu/cpu.shares ] || fail "the disposable cluster needs Linux with cgroup v1, which this machine lacks." \
-  'Use kind instead: see "Run in Kubernetes" in README.md, or for tests, KUBECONFIG in docs/contributing/testing.md'
+  'Use kind instead: see docs/install.md#with-kind, or for tests, KUBECONFIG in docs/contributing/testing.md'
 "$PROJECT/install.sh" --check kubernetes
 require_root
 mkdir -p "$BIN"
