@@ -26,10 +26,8 @@ const WALKTHROUGHS = {
   "docs/watches-and-feeds.md#follow-a-bucket":
     /^\d{4,}\n[^]*"key":"AD-02","siblings":\[\][^]*^BR-SP São Paulo\n(?:(?!XX-AT).*\n)*XX-AT Atlantis\n(?:(?!XX-AT|BR-SP ).*\n)*CH-ZH Zürich$/m,
   "docs/how-to/migrate.md": /^- SADD .*TOOLARGE[^]*^0{19}2\n0{18}10\n.*"parcel":1234567890123456789/m,
-  "docs/tutorials/cart-in-nodejs.md":
-    /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"honey":1\}[^]*Please log in/m,
-  "docs/tutorials/cart-in-python.md":
-    /^\{'bread': 1, 'milk': 1\}\nmerging 2 siblings\n.*'ada'.*\n\{'bread': 1, 'cheese': 1, 'milk': 1\}\n(valid\n)+expired$/m,
+  "docs/tutorial.md":
+    /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"honey":1\}[^]*Please log in.*\n\{'bread': 1, 'milk': 1\}\nmerging 2 siblings\n.*'ada'.*\n(valid\n)+expired\n[^]*^\{"items":\{"tea":1\}\}$/m,
 };
 /** Runs `make shop` in the background instead of in a terminal of its own. */
 const START_SHOP = `./dynamokv local up
@@ -40,7 +38,6 @@ curl -sSf --retry 60 --retry-delay 1 --retry-connrefused -o /dev/null http://127
 const PAGES = {
   "docs/security.md#the-audit-log": /"user":"cluster".*"name":"ada"/,
   "docs/how-to/backups.md": /^\["book"\]\{"bucket":"carts","key":"alice",/,
-  "docs/how-to/carts.md": /^\{"items":\{"tea":1\}\}$/,
   "docs/how-it-works.md#choose-r-and-w": /^on$/,
   "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
   "docs/watches-and-feeds.md#watch-a-key": /^\{"newCheckout":true\}$/,
@@ -114,7 +111,7 @@ describe("the commands in the documentation run as written", function () {
   }
 
   it("covers every command of the guides", () => {
-    const pages = globSync(["docs/*.md", "docs/{tutorials,how-to}/*.md"], { cwd: ROOT });
+    const pages = globSync(["docs/*.md", "docs/how-to/*.md"], { cwd: ROOT });
     const covered = [
       ...Object.keys({ ...WALKTHROUGHS, ...PAGES }),
       SIBLINGS,

@@ -14,7 +14,7 @@ import { until } from "../support/until.ts";
 import { expectCode } from "../support/real/local-cluster-harness.ts";
 import { useSharedCluster } from "./shared-cluster.ts";
 
-const CARTS = "docs/how-to/carts.md";
+const CARTS = "docs/tutorial.md#keep-carts-in-your-application";
 const INBOX = "docs/recipes.md#keep-an-inbox-in-order";
 const RATE_LIMITS = "docs/recipes.md#limit-the-rate-of-requests";
 const FLAGS = "docs/watches-and-feeds.md#watch-a-key";
