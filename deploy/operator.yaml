@@ -2717,7 +2717,7 @@ rules:
     resources: [dynamoclusters/scale]
     verbs: [update, patch]
 ---
-# Permissions to manage clusters. docs/security.md#threat-model describes what they amount to.
+# Permissions to manage clusters. docs/security.md#the-operator describes what they amount to.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -111,7 +111,7 @@ export function watchIssuedCertificate({
         level: "warn",
         event: "certificate_authority_nonconforming",
         message: `the CA lacks ${missing.join(" and ")}, so strict clients such as Python 3.13 reject it`,
-        action: "replace the CA, as described in docs/security.md#enable-tls",
+        action: "replace the CA, as described in docs/security.md#with-a-private-ca",
       });
     if (certificate.omittedNames.length === 0) return;
     const message =

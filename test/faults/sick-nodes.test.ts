@@ -13,7 +13,7 @@ import { slowDown } from "../support/real/node-disks.ts";
 
 /**
  * Makes one of six nodes sick in several ways, beside an open-loop client without retries. It asserts that requests
- * succeed and that health names the cause, and prints the latencies for docs/how-it-works.md#quorums. "Onset" is the
+ * succeed and that health names the cause, and prints the latencies for docs/how-it-works.md#slow-nodes. "Onset" is the
  * time until health has changed, and the latencies are those after it.
  */
 const REQUESTS_PER_SECOND = 100;

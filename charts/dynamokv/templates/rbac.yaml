@@ -3,7 +3,7 @@
 {{- range $namespace := include "dynamokv.watchNamespaces" . | splitList "," }}
 {{- $clusterScoped := eq $namespace "" }}
 ---
-# Permissions to manage clusters. docs/security.md#threat-model describes what they amount to.
+# Permissions to manage clusters. docs/security.md#the-operator describes what they amount to.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ ternary "ClusterRole" "Role" $clusterScoped }}
 metadata:

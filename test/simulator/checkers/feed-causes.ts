@@ -11,7 +11,7 @@ interface FeedCausesDeps {
   readonly trimsLogs: boolean;
 }
 
-/** Records the events for which the cursor of a change feed may expire (docs/watches-and-feeds.md#follow-a-bucket). */
+/** Records the events for which the cursor of a change feed may expire (docs/watches-and-feeds.md#when-a-cursor-expires). */
 export class FeedCauses {
   readonly #deps: FeedCausesDeps;
   /** When a member has lost its disk, has left or was forgotten. */

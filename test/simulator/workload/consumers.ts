@@ -30,7 +30,7 @@ const JUDGED_COPIES = 6;
 
 /**
  * Follows the change feeds of the buckets that the other workloads write. Consumers start at random times, pause, and
- * lose responses. They are judged by the feed's guarantee (docs/watches-and-feeds.md#follow-a-bucket), and a cursor may expire only
+ * lose responses. They are judged by the feed's guarantee (docs/watches-and-feeds.md#what-a-feed-guarantees), and a cursor may expire only
  * for a cause that is listed there.
  */
 export class FeedConsumers implements Workload {
