@@ -40,7 +40,7 @@ const GENERATORS: Readonly<Record<string, (json: string) => Output[]>> = {
   [RESULTS]: (json) => {
     const runs = JSON.parse(json) as Runs;
     return [
-      { path: "README.md", section: "overview", text: markdownOverview(runs) },
+      { path: PAGE, section: "overview", text: markdownOverview(runs) },
       { path: PAGE, section: "results", text: markdownLatencies(runs) },
       { path: TABLES, section: "results", text: markdownReport(runs[0]) },
       { path: "docs/pictures/benchmark.svg", text: svgChart(runs) },

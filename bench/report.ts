@@ -97,8 +97,7 @@ export function markdownOverview(runs: Runs): string {
     });
     return [WORKLOADS[workload].title, ...cells];
   });
-  const table = markdownTable(["Requests per second", ...columns.map(labelOf)], lines, 1);
-  return `${table}\n\n${describeComparison(runs[0])}`;
+  return markdownTable(["Requests per second", ...columns.map(labelOf)], lines, 1);
 }
 
 /** A table of the medians of gets and puts, at the fixed rate and alone, with a column per system and level. */
