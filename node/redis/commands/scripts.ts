@@ -35,6 +35,11 @@ export const SCRIPTS_DISABLED = new RedisError(
   "UNSUPPORTED",
   "scripts are turned off by DYNAMOKV_REDIS_SCRIPTS=false",
 );
+/** django-cacheops passes its prefix, which is empty by default, as the key. */
+const EMPTY_KEY = new RedisError(
+  "UNSUPPORTED",
+  "a script can access only KEYS[1], which is empty here: it cannot be a prefix of several keys, because nothing is atomic across keys",
+);
 const NO_SCRIPT = new RedisError("NOSCRIPT", "No matching script. Please use EVAL.");
 
 function evaluate(given: "source" | "sha1", access: "read" | "write"): Command {
@@ -45,7 +50,7 @@ function evaluate(given: "source" | "sha1", access: "read" | "write"): Command {
     permissions: access === "read" ? ["read"] : ["read", "write"],
     toSteps: (args) => {
       const keys = findKeys(args);
-      if (keys[0]?.length === 0) throw new RedisError("TOOLARGE", "the key of a script must not be empty");
+      if (keys[0]?.length === 0) throw EMPTY_KEY;
       const source = given === "source" ? checkSource(args[0]!) : EMPTY;
       const operation = toOperation(source, args.slice(2 + keys.length), keys.length === 0 ? "read" : access);
       const step = {

@@ -32,6 +32,19 @@ describe("the Redis commands that doctor lists", () => {
     expect(harness.refused).to.have.members([...refused.map(([name]) => name), "SADD", "a command"]);
   });
 
+  for (const [command, reason] of [
+    [["EVAL", "return redis.call('DEL', KEYS[1] .. 'a')", "1", ""], /^-UNSUPPORTED .*several keys/],
+    [["PUBLISH", "news", "v"], /^-UNSUPPORTED .*no publish\/subscribe.*change feed/],
+    [["MONITOR"], /^-UNSUPPORTED .*dynamokv top/],
+    [["SLOWLOG", "GET"], /^-UNSUPPORTED .*request_slow/],
+  ] as const)
+    it(`include ${command[0]}, whose error names the obstacle`, async () => {
+      const client = await harness.connect();
+      client.send(command);
+      await until(() => client.text.endsWith("\r\n"));
+      expect(client.text).to.match(reason);
+    });
+
   it("include one that is too large to be read", async () => {
     (await harness.connect()).socket.write("*100001\r\n");
     await until(() => harness.refused.length === 1);
