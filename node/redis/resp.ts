@@ -222,7 +222,7 @@ export type ErrorCode =
   | "WRONGTYPE"
   /** Temporarily unavailable. Retrying is safe, and many clients do so automatically. */
   | "LOADING"
-  /** The command may have been applied, and a retry could apply it twice. */
+  /** The command, or another of its pipeline, may have been applied, and a retry could apply it twice. */
   | "UNCERTAIN"
   | "UNSUPPORTED"
   /** The key has no intact copy. */

@@ -149,7 +149,9 @@ describe("pipelined Redis commands", () => {
 
   it("report UNCERTAIN for a transaction that replaces the value that it read", async () => {
     harness.http.service.failure = failed("coordinator_lost", "no response", true);
-    client.send(["MULTI"], ["GET", "a"], ["DEL", "a"], ["SET", "b", "v"], ["GET", "b"], ["EXEC"]);
+    client.send(["MULTI"], ["GET", "a"], ["DEL", "a"], ["EXEC"]);
+    await until("two errors", () => client.text.match(/^-/gm)?.length === 2);
+    client.send(["MULTI"], ["SET", "b", "v"], ["GET", "b"], ["EXEC"]);
     await until("four errors", () => client.text.match(/^-/gm)?.length === 4);
     expect(client.text.match(/^-\w+/gm)).to.deep.equal(["-UNCERTAIN", "-UNCERTAIN", "-LOADING", "-LOADING"]);
   });
