@@ -56,6 +56,11 @@ export class ResendGuard {
     return this.#invitedMs !== undefined;
   }
 
+  /** Whether an unrepeatable command of the pipeline is running or may have run. */
+  get forbidsResend(): boolean {
+    return this.#mayHaveRun || this.#running.size > 0;
+  }
+
   /**
    * Call this before a chunk is buffered. Returns whether it begins a new pipeline. `idleSinceMs` is when the last
    * reply was sent, on the clock of `performance.now`, or Infinity if one is pending.

@@ -51,10 +51,11 @@ export class CommandReader {
   #argumentBytes = 0;
   /** The length of the argument that is being read. */
   #length: number | undefined;
+  #isSkipping = false;
 
   /** The memory used by input that is not yet part of a complete command. */
   get bufferedBytes(): number {
-    const buffers = this.#chunks.length + this.#arguments.length;
+    const buffers = this.#chunks.length + this.#arguments.length + Number(this.#isSkipping);
     return (
       this.#bytes.length -
       this.#offset +
@@ -67,6 +68,13 @@ export class CommandReader {
   add(chunk: Buffer): void {
     if (chunk.length > 0) this.#chunks.push(chunk);
     this.#chunkBytes += chunk.length;
+  }
+
+  /** Call this after a CommandTooLargeError to continue with the next command. This one is returned as empty. */
+  skipCommand(): void {
+    this.#isSkipping = true;
+    this.#arguments = [];
+    this.#argumentBytes = 0;
   }
 
   /**
@@ -89,6 +97,7 @@ export class CommandReader {
     const command = this.#arguments;
     this.#arguments = [];
     this.#argumentBytes = 0;
+    this.#isSkipping = false;
     return command;
   }
 
@@ -115,12 +124,19 @@ export class CommandReader {
       this.#length = this.#readLength("$", remainingBytes, "bytes");
       if (this.#length === undefined) return false;
     }
+    if (this.#isSkipping) {
+      const skipped = Math.min(this.#length, this.#bytes.length - this.#offset);
+      this.#offset += skipped;
+      this.#length -= skipped;
+      if (this.#length > 0) return this.#needMore(1);
+    }
     const [start, end] = [this.#offset, this.#offset + this.#length];
     if (this.#bytes.length < end + 2) return this.#needMore(end + 2 - start);
     if (this.#bytes[end] !== CR || this.#bytes[end + 1] !== LF)
       throw new ProtocolError(`an argument of ${this.#length} bytes is not followed by CR and LF`);
     const value = this.#bytes.subarray(start, end);
-    this.#arguments.push(value.length <= MAX_COPIED_BYTES ? Buffer.from(value) : value);
+    if (!this.#isSkipping)
+      this.#arguments.push(value.length <= MAX_COPIED_BYTES ? Buffer.from(value) : value);
     this.#argumentBytes += value.length;
     this.#remainingArguments -= 1;
     this.#length = undefined;
@@ -142,7 +158,8 @@ export class CommandReader {
     // Redis takes a negative number of arguments for an empty command.
     const isValid = /^\d+$/.test(digits) || (typeByte === "*" && /^-[1-9]\d*$/.test(digits));
     if (!isValid) throw new ProtocolError(`invalid length after '${typeByte}'`);
-    if (Number(digits) > max) throw new CommandTooLargeError(`more than ${max} ${unit} in one command`);
+    if (Number(digits) > max && !this.#isSkipping)
+      throw new CommandTooLargeError(`more than ${max} ${unit} in one command`);
     this.#offset += end + 2;
     return Math.max(0, Number(digits));
   }

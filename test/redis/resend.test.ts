@@ -52,6 +52,14 @@ print(client.incrby("n", 0))`;
     expect(await run(`p.get('busy'); ${MANY_SETS}; p.incr('n')`)).to.equal("succeeded 1");
   });
 
+  for (const [name, command] of [
+    ["value", "set('k', 'v' * 17_000_000)"],
+    ["list of keys", "mget(range(100_001))"],
+  ])
+    it(`applies an INCR once if a later ${name} is too large to be read`, async () => {
+      expect(await run(`p.incr('n').${command}.incr('n')`)).to.match(/TOOLARGE .* 2$/);
+    });
+
   it("resends a pipeline that is safe to repeat", async () => {
     expect(await run("p.set('n', 7).set('busy', 1).get('n')")).to.equal("succeeded 7");
   });
