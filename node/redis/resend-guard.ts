@@ -15,6 +15,8 @@ const RESEND_CODES: ReadonlySet<ErrorCode> = new Set(["LOADING", "NOAUTH", "WRON
 /** These mean that an unrepeatable command has not run, or is as safe to repeat as if it had been sent alone. */
 const NOT_RUN_CODES: ReadonlySet<ErrorCode> = new Set(["LOADING", "NOSCRIPT", "EXECABORT"]);
 
+/** Only these are given the benefit of the doubt about where a pipeline ends, because it costs retries. */
+const RESENDING_LIBRARIES = /^(?:redis-py|valkey-py|go-redis)/;
 /** Libraries and TCP split only what is larger than this, so a smaller chunk of whole commands ends its pipeline. */
 const MIN_SPLIT_BYTES = 1024;
 /** How long the rest of a split pipeline is expected, which allows for a retransmission. */
@@ -63,10 +65,10 @@ export class ResendGuard {
 
   /**
    * Call this before a chunk is buffered. Returns whether it begins a new pipeline. `idleSinceMs` is when the last
-   * reply was sent, on the clock of `performance.now`, or Infinity if one is pending.
+   * reply was sent, on the clock of `performance.now`, or Infinity if one is pending. `library` is from CLIENT SETINFO.
    */
-  receive(bytes: number, idleSinceMs: number): boolean {
-    const maySplit = this.#lastChunkBytes >= MIN_SPLIT_BYTES;
+  receive(bytes: number, idleSinceMs: number, library: string): boolean {
+    const maySplit = this.#lastChunkBytes >= MIN_SPLIT_BYTES && RESENDING_LIBRARIES.test(library);
     this.#lastChunkBytes = bytes;
     if (this.#hasUnreadInput()) return false;
     const isOver = (sinceMs: number): boolean => !maySplit || performance.now() - sinceMs > MAX_SPLIT_GAP_MS;

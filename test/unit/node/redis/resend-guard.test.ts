@@ -59,8 +59,8 @@ describe("a Redis pipeline in which a command fails", () => {
     expect(await errorsOf("INCR n", ...manySets, "GET down")).to.deep.equal(["UNCERTAIN"]);
   });
 
-  it("invites no resend if the rest of a large pipeline arrives late", async () => {
-    await errorsOf("INCR n", ...manySets);
+  it("invites no resend if the rest of a large pipeline of redis-py arrives late", async () => {
+    await errorsOf("CLIENT SETINFO LIB-NAME redis-py", "INCR n", ...manySets);
     expect(await errorsOf("GET down")).to.deep.equal(["UNCERTAIN"]);
   });
 
