@@ -7,7 +7,7 @@ import type {
   V1PersistentVolume,
   V1PersistentVolumeClaim,
 } from "@kubernetes/client-node";
-import { HOST_NAME_LABEL } from "../api/v1beta1/annotations.ts";
+import { HOST_NAME_LABEL, SELECTED_HOST } from "../api/v1beta1/annotations.ts";
 import { ApiError, isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import { acceptsNewPod, hostRequirements, matchesHost } from "../observe/hosts.ts";
@@ -168,7 +168,7 @@ async function listNamed(client: KubeClient, host: string): Promise<readonly V1N
  * own label could as well name a rack, so it counts only if its value is the Node for which the volume was provisioned.
  */
 function getPinnedHosts({ spec }: V1PersistentVolume, { metadata }: V1PersistentVolumeClaim) {
-  const selected = metadata?.annotations?.["volume.kubernetes.io/selected-node"];
+  const selected = metadata?.annotations?.[SELECTED_HOST];
   const terms = spec?.nodeAffinity?.required?.nodeSelectorTerms ?? [];
   const byTerm = terms.map(({ matchExpressions = [] }) =>
     matchExpressions.flatMap(({ key, operator, values = [] }) => {

@@ -51,6 +51,7 @@ import { ClusterObjects } from "./cluster-objects.ts";
 import { EventReader, HostZones, VolumeHosts } from "./diagnose.ts";
 import { clusterKey, toFailure, isTransient, stepForError } from "./errors.ts";
 import { findAccountProblem } from "./service-account.ts";
+import { countHosts } from "./host-counts.ts";
 import { NameCheck } from "./name-check.ts";
 import type { RestoreController } from "./restore-controller.ts";
 import { ClusterSecrets } from "./secrets.ts";
@@ -294,8 +295,10 @@ export class Reconciler {
     state: ObservedState,
     credentials: NodeCredentials | undefined,
   ): Promise<Partial<ObservedState>> {
+    const lostClaims = await this.#volumeHosts.findLost(state);
     const evidence = {
-      lostClaims: await this.#volumeHosts.findLost(state),
+      lostClaims,
+      hostCounts: await countHosts(this.#deps.client, { ...state, lostClaims }),
       strandedClaims: await this.#volumeHosts.findStranded(state),
       isClassMissing: await this.#isClassMissing(state),
       undersizedClaims: await this.#findUndersized(state),

@@ -50,6 +50,15 @@ export class KubeClient {
     return (await listAll<T>(this.#api, collectionPath(resource, namespace), selectors)).items;
   }
 
+  /**
+   * Yields the objects of a cluster-scoped resource that match a label selector. Unlike `list`, it holds only one page
+   * in memory, and reads no more than the caller takes.
+   */
+  async *scan<T extends KubernetesObject>(resource: ResourceKind, labels: string): AsyncGenerator<T> {
+    for await (const page of listPages<T>(this.#api, collectionPath(resource, ""), { labelSelector: labels }))
+      yield* page.items;
+  }
+
   /** A dry run only validates the object. */
   create<T extends KubernetesObject>(object: T, { dryRun = false } = {}): Promise<T> {
     const path = collectionPath(findResourceKind(object), object.metadata?.namespace ?? "");
@@ -135,21 +144,35 @@ interface ListPage<T> {
   readonly items: readonly T[];
 }
 
-/**
- * Reads every page of a collection. Only the absence of a `continue` token ends a list, because a page can be empty if
- * a selector matches none of its objects. Rejects with ApiError, and never resolves with a part of the list.
- */
+/** Reads every page of a collection. Rejects with ApiError, and never resolves with a part of the list. */
 export async function listAll<T>(
   api: ApiConnection,
   collection: string,
   selectors: Readonly<Record<string, string>>,
 ): Promise<{ readonly items: readonly T[]; readonly resourceVersion: string }> {
   const items: T[] = [];
+  let resourceVersion = "";
+  for await (const page of listPages<T>(api, collection, selectors)) {
+    for (const item of page.items) items.push(item);
+    ({ resourceVersion } = page.metadata);
+  }
+  return { items, resourceVersion };
+}
+
+/**
+ * Only the absence of a `continue` token ends a list, because a page can be empty if a selector matches none of its
+ * objects. Throws ApiError.
+ */
+async function* listPages<T>(
+  api: ApiConnection,
+  collection: string,
+  selectors: Readonly<Record<string, string>>,
+): AsyncGenerator<ListPage<T>> {
   const query = new URLSearchParams({ ...selectors, limit: String(PAGE_SIZE) });
   for (let pages = 0; pages < MAX_PAGES; pages++) {
     const page = await api.json<ListPage<T>>({ method: "GET", path: `${collection}?${query.toString()}` });
-    for (const item of page.items) items.push(item);
-    if (!page.metadata.continue) return { items, resourceVersion: page.metadata.resourceVersion };
+    yield page;
+    if (!page.metadata.continue) return;
     query.set("continue", page.metadata.continue);
   }
   throw new ApiError(`GET ${collection}: the list did not end after ${MAX_PAGES} pages`, { status: 0 });

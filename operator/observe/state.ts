@@ -84,6 +84,8 @@ export interface ObservedState {
   readonly lostClaims?: readonly string[] | undefined;
   /** PVCs whose volumes are pinned to hosts that the desired pod template excludes. */
   readonly strandedClaims?: ReadonlyMap<string, Stranding>;
+  /** The hosts for the pods that need a volume, by StatefulSet. Has no entry if the operator cannot read Nodes. */
+  readonly hostCounts?: ReadonlyMap<string, HostCount>;
   /** Finished backups, newest first. Undefined if backups are disabled. */
   readonly backups?: readonly BackupRun[] | undefined;
   /** Undefined if it does not exist. */
@@ -112,6 +114,14 @@ export interface ObservedState {
   readonly recentCutoff: string;
   /** 24 hours before `now`. */
   readonly yesterday: string;
+}
+
+/** Counting ends once there is an accepting host for each pod of the StatefulSet. */
+export interface HostCount {
+  /** The hosts whose labels and taints let a new pod run now, whether or not they have room. */
+  readonly accepting: number;
+  /** The hosts that are expected to accept it once they have started. */
+  readonly starting: number;
 }
 
 export interface Stranding {
@@ -264,7 +274,8 @@ function findNodeProblem(
     problem.message.includes("topology spread") &&
     pod.metadata?.annotations?.[SPREAD_REQUIRED] !== undefined
   ) {
-    const hint = "Unless the hosts with the fewest pods get room, it may share a host after three minutes";
+    const hint =
+      "It waits up to three minutes for a host that is starting or full, and may then share a host";
     return { ...problem, message: `${problem.message.replace(/\.$/, "")}. ${hint}` };
   }
   if (!problem.message.includes("PersistentVolumeClaim"))

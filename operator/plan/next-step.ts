@@ -17,7 +17,7 @@ import { identityStep } from "./identity.ts";
 import { forgetDepartedStep, forgottenVolumeStep, lossDecisionStep } from "./loss.ts";
 import { migrationStep, placementRefusalStep, strandedPodStep } from "./migration.ts";
 import { expectedPods, missingStatefulSets } from "./pods.ts";
-import { brokenPodStep, dropSpreadStep, remountStep, rolloutStep } from "./rollout.ts";
+import { brokenPodStep, remountStep, rolloutStep, spreadStep } from "./rollout.ts";
 import { cancelChangeStep, restorePodsStep, retireZoneStep, scaleStep, waitForClaimStep } from "./scale.ts";
 import type { Step } from "./step.ts";
 import { lostVolumeStep, volumeStep } from "./volumes.ts";
@@ -60,7 +60,7 @@ export function nextStep(observed: ObservedState, failed: readonly Step["kind"][
     hibernationStep(observed, nodes) ??
     mismatchStep(observed, nodes) ??
     brokenPodStep(observed, nodes) ??
-    dropSpreadStep(observed, nodes) ??
+    spreadStep(observed, nodes) ??
     unlessFailed(volumeStep(observed, nodes)) ??
     remountStep(observed, nodes);
   if (repair !== undefined) return repair;

@@ -1,5 +1,5 @@
 import type { AdminRing, NodeState } from "../../common/api/admin.ts";
-import { RESTARTED_AT } from "../api/v1beta1/annotations.ts";
+import { RESTARTED_AT, SELECTED_HOST } from "../api/v1beta1/annotations.ts";
 import { latestRing, peerReplicas, readOwners, resolveMemberships } from "../observe/members.ts";
 import { isPastSettling } from "../observe/pod-problems.ts";
 import {
@@ -15,7 +15,9 @@ import {
   unreadySince,
   describeUnhealthy,
 } from "../observe/state.ts";
-import { isBlockedBySpread, isSpreadRequired } from "../resources/spread.ts";
+import { ordinalIn } from "../resources/metadata.ts";
+import { hasVolume, overdueOrdinals } from "../resources/placement.ts";
+import { isSpreadRequired, requiredHosts } from "../resources/spread.ts";
 import { findTemplateBlocker, findTrial, hasProvenTemplate } from "./canary.ts";
 import { hasSingleReplica, isKnownEmpty, explainReplicationRisk } from "./data-safety.ts";
 import { isOutdated, outdatedNodes } from "./pods.ts";
@@ -165,24 +167,41 @@ export function brokenPodStep(observed: ObservedState, nodes: readonly NodeView[
 }
 
 /**
- * Recreates a pod that cannot be scheduled, and has a volume or has waited too long, if it was created while its StatefulSet required the pods
- * to spread (operator/resources/spread.ts).
+ * Recreates a pod that cannot be scheduled, if it must spread over the hosts in another way than when it was created
+ * (operator/resources/placement.ts). Its StatefulSet must already have the template for that.
  */
-export function dropSpreadStep(
-  { statefulSets, now }: ObservedState,
-  nodes: readonly NodeView[],
-): Step | undefined {
-  const stuck = nodes.find((node) => {
-    const { object, claim, problem } = node;
-    if (problem?.reason !== "Unschedulable" || !isSpreadRequired(object)) return false;
-    const hasVolume = claim !== undefined && !isUnbound(claim);
-    if (isVolumeTerminating(node) || !(hasVolume || isBlockedBySpread(object!, now))) return false;
-    const set = statefulSets.find(({ metadata }) => metadata?.name === statefulSetOf(object!));
-    return !isSpreadRequired(set?.spec?.template) && isPastSettling(object!.metadata?.creationTimestamp, now);
-  });
-  if (stuck === undefined) return undefined;
-  const message = `recreating ${stuck.pod} so that it may share a host, because no other host can take it`;
-  return { ...restartStep([stuck], "delete", [stuck]), message };
+export function spreadStep(observed: ObservedState, nodes: readonly NodeView[]): Step | undefined {
+  for (const node of nodes) {
+    const { pod, object, problem } = node;
+    if (problem?.reason !== "Unschedulable" || !isSpreadRequired(object) || isVolumeTerminating(node))
+      continue;
+    const purpose = explainSpreadChange(node, observed);
+    if (purpose !== undefined)
+      return { ...restartStep([node], "delete", [node]), message: `recreating ${pod} so that ${purpose}` };
+  }
+  return undefined;
+}
+
+/** What recreating the pod would achieve, as a clause. Undefined if it must be left alone. */
+function explainSpreadChange({ pod, object, claim }: NodeView, observed: ObservedState): string | undefined {
+  const name = statefulSetOf(object!)!;
+  const template = observed.statefulSets.find(({ metadata }) => metadata?.name === name)?.spec?.template;
+  if (!isSpreadRequired(template)) {
+    const isStuck =
+      hasVolume(object, claim) || overdueOrdinals(name, observed).includes(ordinalIn(name, pod)!);
+    return isStuck && isPastSettling(object!.metadata?.creationTimestamp, observed.now)
+      ? "it may share a host, because no other host can take it"
+      : undefined;
+  }
+  const count = observed.hostCounts?.get(name);
+  const hasHost =
+    claim !== undefined && (!isUnbound(claim) || SELECTED_HOST in (claim.metadata!.annotations ?? {}));
+  if (count === undefined || hasHost) return undefined;
+  const [current, next] = [requiredHosts(object), requiredHosts(template)];
+  if (next > current) return "it waits for the hosts that are starting";
+  // A pod whose hosts have all started needs no change, because the scheduler is about to place it.
+  const hasLostHost = next < current && count.accepting + count.starting < current;
+  return hasLostHost ? "it no longer waits for a host that is not starting anymore" : undefined;
 }
 
 /**

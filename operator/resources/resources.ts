@@ -8,7 +8,6 @@ import type {
   V1ServiceAccount,
   V1StatefulSet,
 } from "@kubernetes/client-node";
-import { LOST_ANNOTATION } from "../api/v1beta1/annotations.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { decommissionedNodeId, isUnbound, type ObservedState, wasHibernated } from "../observe/state.ts";
 import { configMap } from "./config-map.ts";
@@ -29,8 +28,8 @@ import {
   type ZoneShare,
 } from "./metadata.ts";
 import { clientService, networkPolicy, nodesService } from "./network.ts";
+import { hostsToRequire, saveWaits } from "./placement.ts";
 import { saveTemplates, statefulSet } from "./statefulset.ts";
-import { isBlockedBySpread } from "./spread.ts";
 
 /**
  * Builds the desired objects of a cluster. Secrets are reconciled separately, in
@@ -75,6 +74,7 @@ export function desiredObjects(
     | "pods"
     | "claims"
     | "lostClaims"
+    | "hostCounts"
     | "areClientsBlocked"
     | "isRestoring"
     | "backupBlocker"
@@ -95,7 +95,8 @@ export function desiredObjects(
       template,
       live,
       orphanedPods: countFormerPods(share, observed),
-      requiresSpread: shouldRequireSpread(share, observed),
+      spreadHosts: hostsToRequire(share, observed),
+      annotations: saveWaits(share.statefulSet, observed),
     });
   });
   // The template of a new zone is as proven as the others.
@@ -120,33 +121,6 @@ export function desiredObjects(
     ...sets,
     ...(backups === undefined ? [] : [backups]),
   ];
-}
-
-/** Whether some pod of this StatefulSet needs a volume, and none that has one is waiting for a host (spread.ts). */
-function shouldRequireSpread(
-  { statefulSet: name, nodes }: ZoneShare,
-  {
-    cluster,
-    pods,
-    claims,
-    lostClaims = [],
-    now,
-  }: Pick<ObservedState, "cluster" | "pods" | "claims" | "lostClaims" | "now">,
-): boolean {
-  if (cluster.spec.pod.topologySpreadConstraints !== undefined) return false;
-  if (pods.some((pod) => isBlockedBySpread(pod, now))) return false;
-  const withVolume = claims
-    .filter((claim) => !isUnbound(claim) && claim.metadata!.deletionTimestamp === undefined)
-    .filter(
-      ({ metadata }) =>
-        !lostClaims.includes(metadata!.name!) && metadata!.annotations?.[LOST_ANNOTATION] !== "true",
-    )
-    .flatMap(({ metadata }) => ordinalIn(claimName(name), metadata!.name!) ?? [])
-    .filter((ordinal) => ordinal < nodes);
-  const scheduled = pods
-    .filter(({ metadata, spec }) => spec?.nodeName !== undefined && metadata!.deletionTimestamp === undefined)
-    .map(({ metadata }) => ordinalIn(name, metadata!.name!));
-  return withVolume.length < nodes && withVolume.every((ordinal) => scheduled.includes(ordinal));
 }
 
 /** The spec has no count for a retired zone, whose volumes may hold the only copies of the ring. */

@@ -46,17 +46,20 @@ export interface StatefulSetInput {
   readonly live: V1StatefulSet | undefined;
   /** Number of pods that a deleted StatefulSet had. They may include members, whatever the current size is. */
   readonly orphanedPods?: number;
-  readonly requiresSpread?: boolean;
+  /** The least number of hosts that the pods must spread over. Undefined if they need not spread. */
+  readonly spreadHosts?: number | undefined;
+  readonly annotations?: Labels;
 }
 
 export function statefulSet(
   cluster: DynamoCluster,
-  { share, template, live, orphanedPods = 0, requiresSpread = false }: StatefulSetInput,
+  { share, template, live, orphanedPods = 0, spreadHosts, annotations: setAnnotations }: StatefulSetInput,
 ): V1StatefulSet {
   const { zone } = share;
-  const { metadata, spec } = requiresSpread
-    ? withRequiredSpread(template.template, cluster)
-    : template.template;
+  const { metadata, spec } =
+    spreadHosts === undefined
+      ? template.template
+      : withRequiredSpread(template.template, cluster, spreadHosts);
   // A template cannot be rebuilt from its pod, which admission has changed, so each pod carries a copy.
   const annotations = { ...metadata?.annotations, ...saveTemplates({ [share.statefulSet]: template }) };
   return {
@@ -64,7 +67,7 @@ export function statefulSet(
     kind: "StatefulSet",
     metadata: objectMetadata(cluster, share.statefulSet, {
       labels: zone === "" ? {} : { [ZONE_LABEL]: zone },
-      annotations: { [SPEC_HASH]: template.specHash },
+      annotations: { ...setAnnotations, [SPEC_HASH]: template.specHash },
     }),
     spec: {
       // Keep the live count. The planner adjusts it as nodes join and leave (operator/plan/scale.ts).

@@ -32,8 +32,12 @@ export const HIBERNATED_PODS = "dynamokv.io/hibernated-pods";
 export const INHERITED_KEYS = "dynamokv.io/inherited-keys";
 /** Pod templates as JSON: on the ConfigMap the last ones that are known to work, and on a pod its own. */
 export const PROVEN_TEMPLATES = "dynamokv.io/proven-templates";
-/** Set on a pod template, and so on its pods, while the operator requires them to spread over the hosts. */
+/** Set on a pod template, and so on its pods, while they must spread. The value is the least number of hosts. */
 export const SPREAD_REQUIRED = "dynamokv.io/spread-required";
+/** Set on a StatefulSet, followed by a pod's ordinal. The value is the time since when the spread has blocked it. */
+export const BLOCKED_SINCE_PREFIX = "dynamokv.io/blocked-since-";
+/** Set by the scheduler on a PVC, once it has chosen the host for which the volume is to be provisioned. */
+export const SELECTED_HOST = "volume.kubernetes.io/selected-node";
 /** The label with the name of a host. */
 export const HOST_NAME_LABEL = "kubernetes.io/hostname";
 /** Set on a PVC once its node has a ring. The value lists the immutable fields of the spec. */

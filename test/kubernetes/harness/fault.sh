@@ -5,9 +5,10 @@
 #   are preserved.
 # - kill api-server: pauses the API server and kills the controller manager and scheduler. Pods keep running.
 #   The API server is only paused because, if it exited, each kubelet would back off for up to half a minute.
+# - unconfigure HOST: removes the host's network configuration. It then reports that it is not ready, like a new host.
 # - kill-container HOST POD-UID: sends SIGKILL to the main process of the pod's container, as soon as it exists.
 # - isolate|reconnect HOST POD-UID: drops or readmits the peer traffic of the pod, in its own network namespace.
-# - start HOST|api-server: restarts it.
+# - start HOST|api-server: restarts or configures it, and any other that needs it.
 source "$(dirname "$0")/settings.sh"
 
 kill_api_server() {
@@ -46,6 +47,7 @@ if [ "$target" != api-server ] && { [ -z "$target" ] || [ ! -d "$DIR/hosts/$targ
 fi
 case ${1:-} in
   kill) if [ "$target" = api-server ]; then kill_api_server; else kill_host "$target"; fi ;;
+  unconfigure) rm -f "$DIR/hosts/$target"/cni/*.conflist ;;
   kill-container) wait_until 20 "a container of pod ${3:?UID of a pod}" kill_container "$target" "$3" ;;
   isolate) peer_rules -I "$target" "${3:?UID of a pod}" ;;
   reconnect) peer_rules -D "$target" "${3:?UID of a pod}" ;;
@@ -53,5 +55,5 @@ case ${1:-} in
     kill -CONT "$(pid_of kube-apiserver)"
     "$HARNESS/up.sh"
     ;;
-  *) fail "usage: fault.sh kill|start HOST|api-server, fault.sh kill-container|isolate|reconnect HOST POD-UID" ;;
+  *) fail "usage: fault.sh kill|start HOST|api-server, fault.sh unconfigure HOST, fault.sh kill-container|isolate|reconnect HOST POD-UID" ;;
 esac

@@ -4,7 +4,8 @@
 # start_host HOST NUMBER
 start_host() {
   local host=$1 number=$2 host_dir=$DIR/hosts/$1
-  mkdir -p "$host_dir"
+  mkdir -p "$host_dir/cni"
+  cp -u "$DIR"/cni/*.conflist "$host_dir/cni"
   certificate "$host" "/O=system:nodes/CN=system:node:$host" "DNS:$host,IP:$HOST_NETWORK.$number"
   kubeconfig "$host"
   containerd_config "$host" >"$host_dir/containerd.toml"
@@ -46,7 +47,7 @@ oom_score = 0
   stream_server_address = "127.0.0.1"
   [plugins."io.containerd.grpc.v1.cri".cni]
     bin_dir = "/usr/lib/cni"
-    conf_dir = "$DIR/cni"
+    conf_dir = "$host_dir/cni"
   [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
     runtime_type = "io.containerd.runc.v2"
     [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]

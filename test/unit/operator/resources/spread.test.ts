@@ -1,4 +1,4 @@
-import type { V1PodTemplateSpec, V1StatefulSet } from "@kubernetes/client-node";
+import type { V1Pod, V1PodTemplateSpec, V1StatefulSet } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
@@ -95,5 +95,167 @@ describe("operator: spreading pods over the hosts", () => {
     const state = { ...observed, pods: observed.pods.with(0, stuck) };
     expect(nextStep(state)).to.include({ kind: "restart_pod", pod: "demo-0" });
     expect(nextStep({ ...state, statefulSets: [set] }).kind).to.equal("wait");
+  });
+});
+
+const BLOCKED = "1 node(s) didn't match pod topology spread constraints, 2 node(s) had untolerated taint(s)";
+const NO_HOSTS = "no nodes available to schedule pods";
+
+/** A new cluster of three pods, whose clock, scheduler and StatefulSet controller a test moves by hand. */
+class NewCluster {
+  observed: ObservedState;
+  readonly #healthy = makeObservedState();
+
+  constructor(accepting: number, starting: number) {
+    const claims = this.#healthy.claims.map(({ metadata }) => ({ metadata: metadata!, spec: {} }));
+    this.observed = { ...this.#healthy, pods: [], reports: [], claims };
+    this.setHosts(accepting, starting);
+    this.reconcile();
+  }
+
+  get requirement(): object | undefined {
+    return requirementOf(this.observed.statefulSets[0]!.spec!.template);
+  }
+
+  setHosts(accepting: number, starting: number): void {
+    this.observed = { ...this.observed, hostCounts: new Map([["demo", { accepting, starting }]]) };
+  }
+
+  /** Creates the pod from the current template unless it exists, and has the scheduler reject it. */
+  reject(ordinal: number, message: string): void {
+    this.#put(ordinal, { status: { conditions: [{ type: "PodScheduled", status: "False", message }] } });
+  }
+
+  /** Like the scheduler, binds the volume first, and leaves the pod as it is. */
+  bindVolume(ordinal: number): void {
+    const { metadata, spec } = this.#healthy.claims[ordinal]!;
+    const annotations = { "volume.kubernetes.io/selected-node": "host" };
+    const claims = this.observed.claims.with(ordinal, {
+      metadata: { ...metadata, annotations },
+      spec: spec!,
+    });
+    this.observed = { ...this.observed, claims };
+  }
+
+  schedule(ordinal: number): void {
+    this.bindVolume(ordinal);
+    const conditions = [{ type: "PodScheduled", status: "True", lastTransitionTime: this.#now }];
+    this.#put(ordinal, { spec: { nodeName: "host", containers: [] }, status: { conditions } });
+  }
+
+  /** Reconciles after this many seconds until the operator waits, and returns the pods that it has deleted. */
+  reconcile(afterSeconds = 0): string[] {
+    const now = new Date(Date.parse(this.observed.now) + afterSeconds * 1_000).toISOString();
+    const deleted: string[] = [];
+    for (;;) {
+      this.observed = { ...this.observed, now, statefulSets: [desiredSet({ ...this.observed, now })] };
+      const step = nextStep(this.observed);
+      if (step.kind !== "restart_pod") return deleted;
+      deleted.push(step.pod);
+      const pods = this.observed.pods.filter(({ metadata }) => metadata!.name !== step.pod);
+      this.observed = { ...this.observed, pods };
+    }
+  }
+
+  get #now(): Date {
+    return this.observed.now as unknown as Date;
+  }
+
+  #put(ordinal: number, fields: V1Pod): void {
+    const { pods, statefulSets } = this.observed;
+    const existing = pods.find(({ metadata }) => metadata!.name === `demo-${ordinal}`);
+    const metadata = existing?.metadata ?? {
+      ...this.#healthy.pods[ordinal]!.metadata,
+      annotations: statefulSets[0]!.spec!.template.metadata!.annotations!,
+      creationTimestamp: this.#now,
+    };
+    this.observed = {
+      ...this.observed,
+      pods: [...pods.filter((pod) => pod !== existing), { metadata, ...fields }],
+    };
+  }
+}
+
+describe("operator: pods that wait for a host", () => {
+  /** The first pod has taken the only host that can have one. */
+  function blockedCluster(accepting: number, starting: number): NewCluster {
+    const cluster = new NewCluster(accepting, starting);
+    cluster.schedule(0);
+    for (const ordinal of [1, 2]) cluster.reject(ordinal, BLOCKED);
+    expect(cluster.reconcile()).to.deep.equal([]);
+    return cluster;
+  }
+
+  for (const [cause, accepting, starting] of [
+    ["stay full", 3, 0],
+    ["never finish starting", 1, 2],
+  ] as const)
+    it(`may share a host if the others ${cause}, however late they are recreated`, () => {
+      const cluster = blockedCluster(accepting, starting);
+      expect(cluster.reconcile(170)).to.deep.equal([]);
+      expect(cluster.reconcile(10)).to.deep.equal(["demo-1", "demo-2"]);
+      cluster.reconcile(3_600);
+      expect(cluster.requirement).to.equal(undefined);
+    });
+
+  it("do not relax the requirement for later pods", () => {
+    const cluster = blockedCluster(3, 0);
+    cluster.reconcile(180);
+    for (const ordinal of [1, 2]) cluster.schedule(ordinal);
+    cluster.observed = { ...cluster.observed, cluster: makeCluster({ size: 4 }) };
+    expect(isRequired(cluster.observed)).to.equal(true);
+  });
+
+  it("do not relax the requirement in other zones", () => {
+    const zonal = makeObservedState(makeCluster({ size: 4, zones: ["a", "b"] }));
+    const { metadata, status } = blockedCluster(3, 0).observed.pods.at(-1)!;
+    const pods = [{ metadata: { ...metadata, name: "demo-a-0" }, status: status! }];
+    const sets = desiredObjects({ ...zonal, pods, claims: [], now: "2026-01-01T01:00:00Z" }, OPERATOR).filter(
+      ({ kind }) => kind === "StatefulSet",
+    ) as V1StatefulSet[];
+    expect(sets.map(({ spec }) => requirementOf(spec!.template) !== undefined)).to.deep.equal([false, true]);
+  });
+
+  it("wait for hosts that appear long after them, for the full time", () => {
+    const cluster = new NewCluster(0, 0);
+    for (const ordinal of [0, 1, 2]) cluster.reject(ordinal, NO_HOSTS);
+    cluster.setHosts(0, 3);
+    expect(cluster.reconcile(600)).to.deep.equal(["demo-0", "demo-1", "demo-2"]);
+    expect(cluster.requirement).to.include({ minDomains: 3 });
+    for (const ordinal of [0, 1, 2]) cluster.reject(ordinal, "3 node(s) had untolerated taint(s)");
+    expect(cluster.reconcile(600)).to.deep.equal([]);
+    // The scheduler has chosen a host for the first pod, but has not recorded that anywhere yet.
+    cluster.setHosts(1, 2);
+    for (const ordinal of [1, 2]) cluster.reject(ordinal, BLOCKED);
+    expect(cluster.reconcile()).to.deep.equal([]);
+    cluster.schedule(0);
+    expect(cluster.reconcile(170)).to.deep.equal([]);
+  });
+
+  it("are left alone while the scheduler places them", () => {
+    for (const cluster of [blockedCluster(1, 2), blockedCluster(3, 0)]) {
+      cluster.setHosts(3, 0);
+      expect(cluster.reconcile(60)).to.deep.equal([]);
+      cluster.bindVolume(1);
+      expect(cluster.reconcile()).to.deep.equal([]);
+    }
+  });
+
+  it("stop waiting as soon as the hosts that were starting are gone", () => {
+    const cluster = blockedCluster(1, 2);
+    cluster.setHosts(1, 0);
+    expect(cluster.reconcile(1)).to.deep.equal(["demo-1", "demo-2"]);
+    expect(cluster.requirement).to.include({ maxSkew: 1 }).and.not.have.property("minDomains");
+  });
+
+  it("wait no longer in all if hosts keep coming and going", () => {
+    const cluster = blockedCluster(1, 2);
+    for (const starting of [1, 2, 1]) {
+      expect(cluster.requirement).not.to.equal(undefined);
+      cluster.setHosts(1, starting);
+      expect(cluster.reconcile(60)).to.deep.equal(["demo-1", "demo-2"]);
+      for (const ordinal of [1, 2]) cluster.reject(ordinal, BLOCKED);
+    }
+    expect(cluster.requirement).to.equal(undefined);
   });
 });
