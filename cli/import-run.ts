@@ -95,8 +95,9 @@ export async function runImport(
     // On a terminal, the bar would be drawn into the list.
     if (!dryRun || !io.stdoutIsTerminal) bar.show(source.progress.size === 0 ? undefined : fraction(), note);
   };
+  const importer = new BatchImporter(client, { ...job, mode, dryRun, onOutcome });
   try {
-    await source.run(new BatchImporter(client, { ...job, mode, dryRun, onOutcome }));
+    await source.run(importer);
   } catch (error) {
     // Rerunning would fail the same way, and the error already says what to change.
     if (dryRun || (error instanceof DynamoError && error.code === "invalid_argument")) throw error;
@@ -108,7 +109,10 @@ export async function runImport(
     bar.close();
   }
   const { counts } = source.progress;
-  const [json, text] = [{ ...summary, ...counts }, formatCounts(counts, verb, options.onlyLost !== true)];
+  // A backup states the limit of every value, so a restore cannot tell which ones exceed the bucket's.
+  const beyondMaxAge = verb === "restore" ? undefined : importer.keysBeyondMaxAge;
+  const json = { ...summary, ...counts, beyondMaxAge };
+  const text = formatCounts({ ...counts, beyondMaxAge }, verb, options.onlyLost !== true);
   if (changes === undefined) io.out(output === "json" ? `${JSON.stringify(json)}\n` : text);
   else {
     const caveat = `But it skips any of the ${uncertain} missing documents that were deleted, unless you pass --missing.\n`;
@@ -128,13 +132,27 @@ function describeOutcome({ bucket, onlyIfLost }: KeyLine, outcome: Outcome, mode
 }
 
 function formatCounts(
-  { stored, same, changed, deleted, expired, rejected, corrupt }: Counts,
+  {
+    stored,
+    same,
+    changed,
+    deleted,
+    expired,
+    rejected,
+    corrupt,
+    beyondMaxAge = 0,
+  }: Counts & { beyondMaxAge: number | undefined },
   verb: ImportJob["verb"],
   suggestsModes: boolean,
 ): string {
   const { done, source } = WORDS[verb];
   const lines = [
     `${done} ${stored} keys`,
+    ...(beyondMaxAge === 0
+      ? []
+      : [
+          `${beyondMaxAge} of them expire later than their bucket's maximum age allows, and cannot be renewed`,
+        ]),
     ...(same === 0 ? [] : [`${same} already present`]),
     ...(changed === 0 ? [] : [`${changed} skipped: different values or expiry in the store`]),
     ...(deleted === 0 ? [] : [`${deleted} skipped: deleted or expired in the store`]),

@@ -186,6 +186,7 @@ export type BatchOperation = Omit<BucketKey, "key"> & { readonly key: Key } & (
         readonly expires?: Date | undefined;
         readonly renewableUntil?: Date | undefined;
         readonly modified?: Date | undefined;
+        readonly ttlFromNow?: boolean | undefined;
         /** Lets the application retry this put in another batch. Default: derived from the batch's ID. */
         readonly requestId?: string;
       }

@@ -682,6 +682,7 @@ export class DynamoClient extends ForeignNames {
       expires_ms: options.expires?.getTime(),
       renewable_until_ms: options.renewableUntil?.getTime(),
       modified_ms: options.modified?.getTime(),
+      ttl_from_now: options.ttlFromNow?.toString(),
       if_exists: options.ifExists?.toString(),
       if_new: options.ifNew?.toString(),
     });

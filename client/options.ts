@@ -103,10 +103,12 @@ export interface PutOptions extends ReadOptions, WriteOptions, Condition {
    */
   readonly renewableUntil?: Date | undefined;
   /**
-   * For last-write-wins buckets only: the original write time of a value that is being copied, so that newer
+   * The original write time of a value that is being copied, so that in a last-write-wins bucket newer
    * writes still win. `ttlSeconds` and `maxAgeSeconds` count from this time.
    */
   readonly modified?: Date | undefined;
+  /** With `modified`: the TTL and the maximum age, also the bucket's, count from this put instead. */
+  readonly ttlFromNow?: boolean | undefined;
 }
 
 export interface RenewOptions extends ReadOptions, WriteOptions {
@@ -149,7 +151,7 @@ type RetryOption = (typeof RETRY)[number];
  */
 export interface DocumentOptions extends Omit<
   UpdateOptions,
-  "contentType" | "modified" | "atomic" | "merge" | "consistent"
+  "contentType" | "modified" | "ttlFromNow" | "atomic" | "merge" | "consistent"
 > {
   /** An update rejects with key_not_found instead of creating the document, and a put is refused. */
   readonly ifExists?: boolean | undefined;
@@ -274,7 +276,7 @@ const WRITE = ["w", "pw"] as const;
 const RETRY = ["requestId", "attempt", "firstSentMs"] as const;
 const CONDITION = ["ifMatch", "ifAbsent"] as const;
 const EXPIRY = ["ttlSeconds", "maxAgeSeconds", "expires", "renewableUntil"] as const;
-const VALUE = ["contentType", ...EXPIRY, "modified"] as const;
+const VALUE = ["contentType", ...EXPIRY, "modified", "ttlFromNow"] as const;
 
 /** The options that each kind of call uses. */
 const OPTIONS = {
@@ -337,7 +339,7 @@ export function assertOptions(call: CallKind, options: object): void {
   }
   // These limit what a call destroys. An undefined one is a mistake, and must not lift the limit.
   assertDefined(call, options, call === "deleteRange" ? ["from", "to", "prefix"] : CONDITION);
-  for (const name of ["ifAbsent", "ifNew", "consistent", "atomic", "includeItems", "values"]) {
+  for (const name of ["ifAbsent", "ifNew", "ttlFromNow", "consistent", "atomic", "includeItems", "values"]) {
     const { [name]: flag = false } = options as Record<string, unknown>;
     if (typeof flag !== "boolean") throw invalid(`needs true or false for ${name}`);
   }

@@ -59,8 +59,9 @@ for (const [i, key] of keys.map(encodeURIComponent).entries()) {
   try {
     const siblings = await readSiblings(key);
     counts[siblings.length > 0 ? "converted" : "deleted"] += 1;
-    if (siblings.length > 0 && !process.stdout.write(`${JSON.stringify({ key, siblings })}\n`))
-      await once(process.stdout, "drain");
+    // Without `converted`, the import would take the line for an export, whose values keep their lack of a TTL.
+    const line = `${JSON.stringify({ key, converted: true, siblings })}\n`;
+    if (siblings.length > 0 && !process.stdout.write(line)) await once(process.stdout, "drain");
   } catch (error) {
     counts.failed += 1;
     console.error(`${key} was not converted: ${error.message}`);

@@ -147,11 +147,17 @@ export class BatchImporter {
   readonly #options: ImportOptions;
   readonly #tombstones: TombstoneProbe;
   readonly #startedMs = performance.now();
+  #keysBeyondMaxAge = 0;
 
   constructor(client: DynamoClient, options: ImportOptions) {
     this.#client = client;
     this.#options = options;
     this.#tombstones = new TombstoneProbe(client);
+  }
+
+  /** How many keys were written with an `expires` that is later than their bucket's maximum age allows. */
+  get keysBeyondMaxAge(): number {
+    return this.#keysBeyondMaxAge;
   }
 
   async import(batch: readonly KeyLine[], progress: ImportProgress): Promise<void> {
@@ -211,12 +217,8 @@ export class BatchImporter {
     return gets.map((get, i) => {
       const { entry, error } = confirmed.get(get) ?? results.get(get)!;
       const line = lines[i]!;
-      if (entry === undefined || line.equals !== undefined || !hasDefaultMaxAge(line)) return entry ?? error!;
-      // Ignore the stored times that the line leaves to the bucket's defaults, so that they do not count as a difference.
-      const siblings = entry.siblings.map(
-        ({ bytes, contentType, modified, expires }) =>
-          new Sibling({ bytes, contentType, modified, expires: line.hasDefaultTtl ? undefined : expires }),
-      );
+      if (entry === undefined || line.equals !== undefined || !line.usesDefaults) return entry ?? error!;
+      const siblings = entry.siblings.map((stored) => withoutDefaults(stored, line));
       return { siblings, context: entry.context };
     });
   }
@@ -250,7 +252,7 @@ export class BatchImporter {
     const values = line.siblings;
     const outcome = this.#classify(current, isSame(values, siblings), context !== EMPTY_CONTEXT_TOKEN);
     if (isWrite(outcome)) {
-      const puts = values.map((each) => buildPut(line, each, { context }));
+      const puts = values.map((each) => buildSiblingPut(line, each, context));
       return {
         outcome,
         puts,
@@ -262,7 +264,7 @@ export class BatchImporter {
     const missing = difference(values, siblings);
     if (missing.length > 0 && !(await withRetries(() => wasNeverOverwritten(this.#options.admins, line))))
       return { outcome };
-    const puts = missing.map((each) => buildPut(line, each, { context: EMPTY_CONTEXT_TOKEN }));
+    const puts = missing.map((each) => buildSiblingPut(line, each, EMPTY_CONTEXT_TOKEN));
     return { outcome: "complete", puts, mayRepeat: line };
   }
 
@@ -287,9 +289,9 @@ export class BatchImporter {
     if (json === undefined)
       return misfit(`a document must be JSON, and this ${value.contentType} value is not`);
     const [stored] = current.siblings;
-    // A different expiry time is no change if a renewal can explain it. That requires an exported line (one with
-    // `modified`), which is an earlier state of the key, and a stored expiry, because a renewal never removes one.
-    const mayBeRenewed = value.modified !== undefined && stored?.expires !== undefined;
+    // A different expiry time is no change if a renewal can explain it. That requires an exported line, which is
+    // an earlier state of the key, and a stored expiry, because a renewal never removes one.
+    const mayBeRenewed = !line.usesDefaults && stored?.expires !== undefined;
     const isEqual =
       stored !== undefined &&
       isDeepStrictEqual(json, parseDocument(stored)) &&
@@ -313,25 +315,30 @@ export class BatchImporter {
 
   /** Returns the rejection of each key, if any. */
   async #apply(decisions: readonly Decision[]): Promise<(DynamoError | undefined)[]> {
-    const rejections = await this.#write(decisions.map(({ puts = [] }) => puts));
+    const { rejections, beyondMaxAge } = await this.#write(decisions.map(({ puts = [] }) => puts));
+    this.#keysBeyondMaxAge += beyondMaxAge.size;
     const suspects = decisions.flatMap(({ mayRepeat: line }, i) =>
       line && !rejections[i] ? { line, i } : [],
     );
     const current = await this.#readFromOwners(suspects.map(({ line }) => line));
-    const errors = await this.#write(suspects.map(({ line }, n) => replaceCopies(line, current[n]!)));
-    for (const [n, { i }] of suspects.entries()) rejections[i] = errors[n];
+    const repair = await this.#write(suspects.map(({ line }, n) => replaceCopies(line, current[n]!)));
+    for (const [n, { i }] of suspects.entries()) rejections[i] = repair.rejections[n];
     return rejections;
   }
 
   /**
    * Writes the puts of each key in order, up to the first that is rejected, and returns that error for each key. A key
-   * may appear once per request, so its nth put goes in the nth.
+   * may appear once per request, so its nth put goes in the nth. `beyondMaxAge` has the indexes of the keys that
+   * were written although they outlive the bucket's maximum age.
    */
-  async #write(putsByKey: readonly (readonly Put[])[]): Promise<(DynamoError | undefined)[]> {
+  async #write(
+    putsByKey: readonly (readonly Put[])[],
+  ): Promise<{ rejections: (DynamoError | undefined)[]; beyondMaxAge: Set<number> }> {
     const rejections = putsByKey.map((): DynamoError | undefined => undefined);
+    const beyondMaxAge = new Set<number>();
     for (let n = 0; ; n++) {
       const next = putsByKey.flatMap(({ [n]: put }, i) => (put && !rejections[i] ? { put, i } : []));
-      if (next.length === 0) return rejections;
+      if (next.length === 0) return { rejections, beyondMaxAge };
       const errors = await this.#put(next.map(({ put }) => put));
       for (const [at, { i }] of next.entries()) rejections[i] = errors[at];
       // A plain line may expire after the bucket's maximum age. Like an exported one, it then states its own limit.
@@ -339,7 +346,10 @@ export class BatchImporter {
         ({ put, i }) => rejections[i]?.code === "invalid_ttl" && put.expires && !put.renewableUntil,
       );
       const again = await this.#put(tooLong.map(({ put }) => ({ ...put, renewableUntil: put.expires })));
-      for (const [at, { i }] of tooLong.entries()) rejections[i] = again[at];
+      for (const [at, { i }] of tooLong.entries()) {
+        rejections[i] = again[at];
+        if (again[at] === undefined) beyondMaxAge.add(i);
+      }
     }
   }
 
@@ -422,13 +432,17 @@ function replaceCopies(line: KeyLine, current: Current | DynamoError): Put[] {
   if (!areCopies(current.siblings, values) || !areCopies(values, current.siblings)) return [];
   // Only the last put replaces the copies, so that an interruption loses no value.
   return values.map((each, n) =>
-    buildPut(line, each, { context: n === values.length - 1 ? current.context : EMPTY_CONTEXT_TOKEN }),
+    buildSiblingPut(line, each, n === values.length - 1 ? current.context : EMPTY_CONTEXT_TOKEN),
   );
 }
 
-/** Whether the line is a plain one, which gets the bucket's maximum age. An exported value without one stays without. */
-function hasDefaultMaxAge({ siblings }: KeyLine): boolean {
-  return siblings[0]!.modified === undefined;
+/** Drops the stored times that the line leaves to the bucket's defaults, so that they do not count as a difference. */
+function withoutDefaults(stored: Sibling, { siblings }: KeyLine): Sibling {
+  const { bytes, contentType, modified } = stored;
+  const given = siblings.find((each) => isSameValue(each, stored)) ?? siblings[0]!;
+  const expires = given.expires && stored.expires;
+  const renewableUntil = given.renewableUntil && stored.renewableUntil;
+  return new Sibling({ bytes, contentType, modified, expires, renewableUntil });
 }
 
 function isSame(exported: readonly Sibling[], current: readonly Sibling[]): boolean {
@@ -483,16 +497,25 @@ function isSameValue(left: Sibling, right: Sibling): boolean {
  */
 function buildPut(
   line: KeyLine,
-  { bytes: value, contentType, expires, renewableUntil: limit }: Sibling,
+  { bytes: value, contentType, modified, expires, renewableUntil: limit }: Sibling,
   options: Pick<Put, "context" | "modified" | "contentType" | "ifNew" | "ifMissing">,
 ): Put {
-  const { bucket, key, sort, hasDefaultTtl } = line;
+  const { bucket, key, sort, usesDefaults } = line;
   const never = new Date(NO_MAX_AGE);
-  const renewableUntil = limit ?? (expires === undefined || hasDefaultMaxAge(line) ? undefined : never);
+  const renewableUntil = limit ?? (expires === undefined || usesDefaults ? undefined : never);
   // Without explicit times, the bucket's default TTL would apply.
-  const isPermanent = expires === undefined && !hasDefaultTtl;
+  const isPermanent = expires === undefined && !usesDefaults;
   const expiry = isPermanent ? { expires: never, renewableUntil: never } : { expires, renewableUntil };
-  return { op: "put", bucket, key, sort, value, contentType, ...expiry, ...options };
+  // Counted from the last write in another store, the bucket's TTL could end before the import.
+  const start = usesDefaults &&
+    modified !== undefined &&
+    options.modified !== undefined && { ttlFromNow: true };
+  return { op: "put", bucket, key, sort, value, contentType, ...expiry, ...start, ...options };
+}
+
+/** Keeps the time of the write, by which an application may choose among siblings. */
+function buildSiblingPut(line: KeyLine, sibling: Sibling, context: string): Put {
+  return buildPut(line, sibling, { context, modified: sibling.modified });
 }
 
 /**

@@ -9,15 +9,18 @@ import { bucketKind, DEFAULT_CONTENT_TYPE, MAX_BUCKET_BYTES, MAX_KEY_BYTES } fro
 
 /**
  * The JSON Lines that an import reads (docs/how-to/data-in-and-out.md). A plain line has one value and literal names.
- * An export line has `siblings`, base64 and percent-encoded names. Nothing is guessed or ignored, because another
- * tool may have written the file.
+ * An export line has `siblings`, base64 and percent-encoded names, and so has a `converted` one, which comes from
+ * another store. Nothing is guessed or ignored, because another tool may have written the file.
  */
 
 /** One key of a file. */
 export interface KeyLine extends BucketKey {
   readonly siblings: readonly Sibling[];
-  /** Whether the line leaves the expiry to the bucket, like an ordinary put. */
-  readonly hasDefaultTtl: boolean;
+  /**
+   * Whether the bucket's TTL and maximum age apply where the line has no time, as for an ordinary put. In an export,
+   * a missing time means that the value has no such limit.
+   */
+  readonly usesDefaults: boolean;
   /** Whether to write the key only if it has no intact copy, and not if it is merely missing. */
   readonly onlyIfLost?: boolean;
   /**
@@ -160,7 +163,7 @@ function parsePlain(record: Fields, source: string | undefined, bucket: Name): C
   const toContent = (bytes: Uint8Array, defaultType: string): Content => ({
     ...names,
     siblings: [new Sibling({ bytes, contentType: type ?? defaultType, modified: undefined, expires })],
-    hasDefaultTtl: expires === undefined,
+    usesDefaults: true,
   });
   if (source === undefined) {
     const sibling = parseSibling({ value: record["base64"], contentType: "" });
@@ -185,7 +188,10 @@ function parsePlain(record: Fields, source: string | undefined, bucket: Name): C
 
 function parseExported(record: Fields, bucket: Name): Content {
   // A record that was copied from a scan may also have a context and an ETag.
-  checkFields(record, ["bucket", "key", "sort", "siblings", "context", "etag"]);
+  checkFields(record, ["bucket", "key", "sort", "siblings", "converted", "context", "etag"]);
+  const { converted = false } = record;
+  if (typeof converted !== "boolean")
+    throw new LineError(`"converted" must be true or false, not ${describeType(converted)}`);
   const list = record["siblings"];
   if (!Array.isArray(list) || list.length === 0 || !list.every(isObject))
     throw new LineError(`"siblings" must be a list of objects; ${USE_PLAIN_LINE}`);
@@ -203,7 +209,7 @@ function parseExported(record: Fields, bucket: Name): Content {
       throw new LineError(`"${path}modified" is missing; ${USE_PLAIN_LINE}`);
     return sibling;
   });
-  return { ...parseNames(record, bucket, true), siblings, hasDefaultTtl: false };
+  return { ...parseNames(record, bucket, true), siblings, usesDefaults: converted };
 }
 
 const USE_PLAIN_LINE = 'for data that is not from an export, replace "siblings" with a plain "value"';

@@ -245,7 +245,7 @@ function toLine(found: SourceKey, print: Fingerprint, end: number): KeyLine {
   return {
     ...toBucketKey(found),
     siblings: content === undefined ? [] : [new Sibling({ ...content, modified: undefined, expires })],
-    hasDefaultTtl: expires === undefined,
+    usesDefaults: true,
     equals: (stored) => isSame(print, fingerprint(storedContent(stored))),
     size: content?.bytes.length ?? 0,
     end,

@@ -50,9 +50,8 @@ export const BatchOperation = Type.Union([
       renewableUntil: Type.Optional(
         time("The limit for renewals, like `renewable_until_ms`. Default: as for `max_age_s`."),
       ),
-      modified: Type.Optional(
-        time("For last-write-wins buckets only, like `modified_ms`. Requires a context."),
-      ),
+      modified: Type.Optional(time("Like `modified_ms`. Requires a context.")),
+      ttlFromNow: Type.Optional(Type.Boolean({ description: "Like `ttl_from_now`." })),
       ifNew: Type.Optional(Type.Boolean({ description: "For documents only, like `if_new`." })),
       ifMissing: Type.Optional(
         Type.Boolean({

@@ -167,7 +167,14 @@ export interface KvQuery {
   readonly isConsistent?: boolean | undefined;
   readonly ifExists?: boolean | undefined;
   readonly ifNew?: boolean | undefined;
+  readonly ttlFromNow?: boolean | undefined;
 }
+
+const FLAG_PARAMETERS = new Map<string, "ifExists" | "ifNew" | "ttlFromNow">([
+  ["if_exists", "ifExists"],
+  ["if_new", "ifNew"],
+  ["ttl_from_now", "ttlFromNow"],
+]);
 
 const TTL_PARAMETERS = new Map<
   string,
@@ -200,7 +207,7 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
   let modifiedMs: number | undefined;
   let waitMs: number | undefined;
   let isConsistent: boolean | undefined;
-  const flags: { ifExists?: boolean; ifNew?: boolean } = {};
+  const flags: { ifExists?: boolean; ifNew?: boolean; ttlFromNow?: boolean } = {};
   for (const [name, text] of parameters) {
     const ttlParameter = TTL_PARAMETERS.get(name);
     if (ttlParameter !== undefined) {
@@ -212,8 +219,8 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
       timeToLive[field] = unitMs * value;
       continue;
     }
-    if (name === "if_exists" || name === "if_new") {
-      const flag = name === "if_exists" ? "ifExists" : "ifNew";
+    const flag = FLAG_PARAMETERS.get(name);
+    if (flag !== undefined) {
       if (flags[flag] !== undefined) throw invalid(`${name} is specified more than once`);
       flags[flag] = toBoolean(name, text);
       continue;
@@ -240,7 +247,7 @@ function parseKvParameters(parameters: Iterable<readonly [string, string]>, maxT
     if (field === undefined) {
       const known =
         "r, w, pr, pw, timeout_ms, wait_ms, ttl_s, max_age_s, expires_ms, renewable_until_ms, modified_ms, " +
-        "consistent, if_exists, if_new";
+        "ttl_from_now, consistent, if_exists, if_new";
       throw new HttpError(
         400,
         "invalid_query",

@@ -247,6 +247,12 @@ describe("cluster: the code of the guides", () => {
     expect(err).to.match(
       /^undecided was not .*\ncounter was not .*\nlate was not .*\n2 keys converted, 1 deleted/m,
     );
+    expectCode(await harness.cli(4, ["bucket", "set", "riak", "--ttl", "1h"]), 0);
+    for (const endpoint of endpoints)
+      await until(async () => {
+        const put = await fetch(`${endpoint}/v1/kv/riak/probe`, { method: "PUT", body: "1" });
+        return put.headers.has("X-Dynamo-Expires");
+      });
     await importInto("riak", out);
     expect((await client.get("riak", "a/b ü")).value).to.deep.equal([1]);
     const { siblings } = await client.get("riak", "conflict");
@@ -254,5 +260,9 @@ describe("cluster: the code of the guides", () => {
       "\xff\r\n\r\n",
       "two",
     ]);
+    for (const sibling of siblings) {
+      expect(sibling.modified).to.deep.equal(new Date(modified));
+      expect(Number(sibling.expires) - Date.now()).to.be.closeTo(3_600_000, 300_000);
+    }
   });
 });

@@ -153,7 +153,7 @@ const RENEWABLE_UNTIL = query(
 );
 const MODIFIED = query(
   "modified_ms",
-  "For copying a value into a last-write-wins bucket: when it was first written, as Unix time " +
+  "For copying a value that is not a document: when it was first written, as Unix time " +
     "in milliseconds. The TTL and maximum age count from that time. Requires a context, and " +
     "replaces what that context covers even if it is newer.",
   { minimum: 1 },
@@ -331,6 +331,10 @@ const put: Operation = {
     EXPIRES_AT,
     RENEWABLE_UNTIL,
     MODIFIED,
+    booleanQuery(
+      "ttl_from_now",
+      "With `modified_ms`: set to `true` to count the TTL and maximum age from this put instead.",
+    ),
     booleanQuery(
       "if_new",
       "For documents only: set to `true` to fail with 412 if the key has a document, or still remembers a deleted or " +

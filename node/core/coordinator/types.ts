@@ -117,10 +117,11 @@ export interface PutRequest extends ClientRequest, WriteAttempt {
   /** Whether the put was sent as imports and restores send theirs (max-age.ts). */
   readonly isImport?: boolean | undefined;
   /**
-   * Last-write-wins buckets only: rewrites the value that has this timestamp with a different TTL, so that
-   * every newer write still wins. The TTL is measured from this timestamp.
+   * When a copied value was first written. Requires a context. In a last-write-wins bucket, every newer write still
+   * wins, and in a bucket of values it orders nothing. The TTL is measured from this timestamp, unless `ttlFromNow`.
    */
   readonly timestampMs?: number | undefined;
+  readonly ttlFromNow?: boolean | undefined;
 }
 
 export interface GetRequest extends ClientRequest {

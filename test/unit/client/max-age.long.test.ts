@@ -224,7 +224,9 @@ describe("the maximum age of a bucket", () => {
     const [file, expires] = [path.join(stores.directory, "plain.jsonl"), inSeconds(2 * MAX_AGE_S)];
     const lines = KINDS.map((bucket) => JSON.stringify({ bucket, key: "k", value: [1], expires }));
     writeFileSync(file, lines.join("\n"));
-    expect((await instance.run("import", file)).out).to.equal(`imported ${KINDS.length} keys\n`);
+    expect((await instance.run("import", file)).out).to.equal(
+      `imported ${KINDS.length} keys\n${KINDS.length} of them expire later than their bucket's maximum age allows, and cannot be renewed\n`,
+    );
     for (const bucket of KINDS)
       expect(await timesOf(bucket, "k")).to.deep.equal({ expires, renewableUntil: expires });
   });

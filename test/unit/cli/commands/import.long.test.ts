@@ -132,6 +132,56 @@ describe("dynamokv export and import", () => {
       }
     });
 
+  it("import keeps the time at which each sibling was written", async () => {
+    const { client, run } = await stores.start();
+    const times = ["2021-03-10T18:01:06.000Z", "2019-01-01T00:00:00.000Z"];
+    const siblings = times.map((modified) => ({
+      value: btoa(modified),
+      contentType: "text/plain",
+      modified,
+    }));
+    writeFileSync(file, JSON.stringify({ bucket: "b", key: "k", siblings }));
+    expect((await run("import", file)).out).to.equal("imported 1 keys\n");
+    const stored = (await client.get("b", "k")).siblings;
+    expect(stored.map((each) => [each.text(), each.modified!.toISOString()])).to.have.deep.members(
+      times.map((time) => [time, time]),
+    );
+  });
+
+  for (const bucket of ["b", "b.lww", "b.doc"]) {
+    it(`a converted line gets the TTL and maximum age of ${bucket}, counted from the import`, async () => {
+      const { store, client, run } = await stores.start();
+      await store.setBuckets([{ name: bucket, ttlSeconds: 1_800, maxAgeSeconds: 43_200 }]);
+      const modified = new Date("2021-03-10T18:01:06Z");
+      const lines = Object.entries({ default: undefined, own: new Date(Date.now() + 600_000) }).map(
+        ([key, expires]) => {
+          const siblings = [{ value: btoa("[1]"), contentType: "application/json", modified, expires }];
+          return JSON.stringify({ bucket, key, converted: true, siblings });
+        },
+      );
+      writeFileSync(file, lines.join("\n"));
+      expect((await run("import", file)).out).to.equal("imported 2 keys\n");
+      expect((await run("import", file, "--replace")).out).to.equal("imported 0 keys\n2 already present\n");
+      for (const [key, ttlMs] of Object.entries({ default: 1_800_000, own: 600_000 })) {
+        const session = (await client.get(bucket, key)).current!;
+        expect(Number(session.expires) - Date.now(), key).to.be.closeTo(ttlMs, 300_000);
+        expect(Number(session.renewableUntil) - Date.now(), key).to.be.closeTo(43_200_000, 300_000);
+        if (bucket !== "b.doc") expect(session.modified).to.deep.equal(modified);
+      }
+    });
+
+    it(`import counts the keys that outlive the maximum age of ${bucket}`, async () => {
+      const { store, run } = await stores.start();
+      await store.setBuckets([{ name: bucket, ttlSeconds: 1_800, maxAgeSeconds: 43_200 }]);
+      const line = (key: string, hours: number): string =>
+        `${JSON.stringify({ bucket, key, value: 1, expires: new Date(Date.now() + hours * 3_600_000) })}\n`;
+      writeFileSync(file, line("a", 1) + line("b", 24) + line("c", 48));
+      expect((await run("import", file)).out).to.match(/^imported 3 keys\n2 of them .* maximum age/);
+      writeFileSync(file, line("d", 24));
+      expect(JSON.parse((await run("import", file, "-o", "json")).out)).to.include({ beyondMaxAge: 1 });
+    });
+  }
+
   it("an imported document keeps its times, and its counters and sets can be updated", async () => {
     const [from, to] = [await stores.start(), await stores.start()];
     const lifetimes = {
@@ -455,6 +505,7 @@ describe("dynamokv export and import", () => {
       [exported({ value: "Peru" }), '"siblings[0].modified" is missing'],
       [exported({ modified }, { key: "a b" }), '"key" must be percent-encoded'],
       [exported({ modified, ttlSeconds: 60 }), 'unknown field "siblings[0].ttlSeconds"'],
+      [exported({ modified }, { converted: "yes" }), '"converted" must be true or false'],
       [exported({ modified }, { expires: modified }), 'unknown field "expires"'],
       [plain({ ttl: 60 }), 'unknown field "ttl"'],
       [plain({ bucket: undefined }), '"bucket" is missing'],

@@ -30,7 +30,7 @@ describe("client port: the kinds of bucket", () => {
     [".doc", "POST", "items/b/k/s", [], INCREMENT],
     ["If-None-Match", "PUT", "kv/b/k?if_new=true", [], "1"],
     ["If-None-Match", "PUT", "kv/b.lww/k?if_new=true", [], "1"],
-    [".lww", "PUT", "kv/b/k?modified_ms=1", ["X-Dynamo-Context: AAAA"], "1"],
+    ["no timestamp", "PUT", "kv/b.doc/k?modified_ms=1", [JSON_TYPE, "X-Dynamo-Context: AAAA"], "1"],
     ["omit it", "PUT", "kv/b.doc/k", [JSON_TYPE, NONE], "1"],
     ["omit it", "PUT", "items/b.doc/k/s", [JSON_TYPE, NONE], "1"],
     ["omit it", "DELETE", "kv/b.doc/k", [NONE]],

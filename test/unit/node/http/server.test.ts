@@ -202,6 +202,8 @@ describe("client port", () => {
       1_000,
       harness.nowMs,
     ]);
+    await put("1000&ttl_from_now=true");
+    expect(harness.service.puts.at(-1)).to.include({ timestampMs: 1_000, ttlFromNow: true });
     for (const time of ["", "0", "-1", "1&modified_ms=1"]) expect((await put(time)).status).to.equal(400);
   });
 
