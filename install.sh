@@ -9,7 +9,7 @@
 #   namespaces  nftables, iproute2 and a C compiler, to partition nodes and to inject disk faults
 #   clients     Python with pip, Go, Java and Maven
 #   faults      namespaces, clients, Chromium, Prometheus and iso-codes
-#   e2e         faults, shells, proxies, a Redis server and an S3 server
+#   e2e         faults, shells, proxies, Redis and Valkey servers, and an S3 server
 #   redis       namespaces, HAProxy, oauth2-proxy, and the Python, Go, Java, Ruby and PHP toolchains
 #   kubernetes  a container runtime and an image builder
 #   docker      kubernetes, and Docker with Buildx and Compose in /opt/docker
@@ -80,6 +80,7 @@ redis_server() {
 e2e() {
   faults
   redis_server
+  has valkey-server || conda="$conda valkey-server>=9.1"
   commands curl:curl openssl:openssl zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy
   commands jq:jq age:age
   # Unlike Debian's packages apache2 and caddy, these start no service.

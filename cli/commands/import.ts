@@ -114,7 +114,8 @@ Each line is one that \`dynamokv export\` wrote, or has a plain value:
   {"bucket": "countries", "key": "FR", "value": {"name": "France"}}
 A string is stored as text, and any other value as JSON. In a .doc bucket, every value is JSON. For bytes, write
 "base64" instead of "value". With --into, "bucket" may be omitted. Optional fields are "sort" for an item,
-"contentType", and "expires", such as "2040-01-31T10:00:00Z", without which the bucket's TTL applies.
+"contentType", and "expires", such as "2040-01-31T10:00:00Z", without which the bucket's TTL applies. It also
+applies to a line in the form of an export that has "converted": true.
 
 A file with a malformed line is not imported at all. From a pipe, the lines before it are. A key that its bucket cannot
 hold is rejected, and the others are imported: .lww and .doc take no siblings, and .doc only JSON.
@@ -126,7 +127,7 @@ The URL of a Redis is redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or redis
 REDISCLI_AUTH instead. Any node stands for its whole Cluster. Each database N goes to the bucket redis.N, with its
 strings, hashes, sets and TTLs. Stop the writers first: the exit code is 0 only if Redis did not change, and the store
 has all of its keys. Other keys in those buckets, which without a DATABASE are all 16, need --extra. To resume, repeat
-the command.
+the command. If Redis has too little memory to reply without evicting keys, the import stops and says how to make room.
 
 Examples:
   dynamokv import store.jsonl

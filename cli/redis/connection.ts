@@ -12,10 +12,19 @@ export type Server = Pick<RedisAddress, "host" | "port">;
 export class SourceError extends Error {
   override readonly name = "SourceError";
   readonly isTransient: boolean;
+  /** The first word of Redis's error reply, such as MOVED. Undefined for any other cause. */
+  readonly code: string | undefined;
+  /** Whether the server has closed a connection that had worked. */
+  readonly isDisconnect: boolean;
 
-  constructor(message: string, { isTransient }: { isTransient: boolean }) {
+  constructor(
+    message: string,
+    cause: { isTransient: boolean; code?: string | undefined; isDisconnect?: boolean },
+  ) {
     super(message);
-    this.isTransient = isTransient;
+    this.isTransient = cause.isTransient;
+    this.code = cause.code;
+    this.isDisconnect = cause.isDisconnect ?? false;
   }
 }
 
@@ -25,11 +34,13 @@ const TIMEOUT_MS = 10_000;
 /** WRONGTYPE means that the key was replaced after its type was read. */
 const TRANSIENT_REPLY = /^(?:ASK|BUSY|CLUSTERDOWN|LOADING|MASTERDOWN|MOVED|TRYAGAIN|WRONGTYPE)\b/;
 
+const CLOSED = /ECONNRESET|EPIPE|Connection is closed/;
+
 const HINTS: readonly (readonly [RegExp, string])[] = [
   [/^NOAUTH/, "put the password in REDISCLI_AUTH or in the URL"],
   [/self.signed|unable to (?:verify|get)/, "pass its CA with --redis-ca-file"],
   [/certificate required/, "pass --redis-cert-file and --redis-key-file"],
-  [/ECONNRESET|Connection is closed/, "if it requires TLS, use rediss://"],
+  [CLOSED, "if it requires TLS, use rediss://"],
 ];
 
 export class Connection {
@@ -38,6 +49,7 @@ export class Connection {
   readonly #redis: Redis;
   /** The library fails commands only with "Connection is closed", and reports the cause as an event. */
   #failure: Error | undefined;
+  #hasReplied = false;
 
   /** Connects in the background. `address` has the credentials, and is the server that has named this one. */
   constructor({ host, port }: Server, address: RedisAddress) {
@@ -60,10 +72,18 @@ export class Connection {
 
   /** Sends the commands as a pipeline. Strings in the replies are Buffers. Rejects with a SourceError. */
   async send(commands: readonly RedisCommand[]): Promise<unknown[]> {
+    const replies = await this.settle(commands);
+    for (const reply of replies) if (reply instanceof SourceError) throw reply;
+    return replies;
+  }
+
+  /** Like `send`, but a SourceError takes the place of the reply to each command that fails. */
+  async settle(commands: readonly RedisCommand[]): Promise<unknown[]> {
     const pipeline = this.#redis.pipeline();
     for (const [name, ...args] of commands) pipeline.callBuffer(name, args);
     return (await pipeline.exec())!.map(([error, reply]) => {
-      if (error !== null) throw this.#explain(this.#failure ?? error);
+      if (error !== null) return this.#explain(this.#failure ?? error);
+      this.#hasReplied = true;
       return reply;
     });
   }
@@ -73,6 +93,14 @@ export class Connection {
     return (await this.send([command]))[0] as Reply;
   }
 
+  /** Like `call`, but returns undefined if the server lacks the command or denies it to this user. */
+  async callIfAllowed<Reply = Buffer>(...command: RedisCommand): Promise<Reply | undefined> {
+    const [reply] = await this.settle([command]);
+    if (!(reply instanceof SourceError)) return reply as Reply;
+    if (reply.isTransient) throw reply;
+    return undefined;
+  }
+
   close(): void {
     this.#redis.disconnect();
   }
@@ -80,9 +108,13 @@ export class Connection {
   #explain(error: NodeJS.ErrnoException): SourceError {
     // Redis quotes the arguments of a command that it does not know, which for AUTH are the password.
     const cause = (error.message || String(error.code)).replace(/, with args.*/s, "").replace(/\.?\s*$/, "");
-    const hint = HINTS.find(([pattern]) => pattern.test(cause))?.[1];
+    const isDisconnect = this.#hasReplied && CLOSED.test(cause);
+    const hint = isDisconnect ? undefined : HINTS.find(([pattern]) => pattern.test(cause))?.[1];
+    const isReply = error.name === "ReplyError";
     return new SourceError(`cannot read Redis at ${this.name}: ${cause}${hint ? `; ${hint}` : ""}`, {
-      isTransient: error.name !== "ReplyError" || TRANSIENT_REPLY.test(cause),
+      isTransient: !isReply || TRANSIENT_REPLY.test(cause),
+      code: isReply ? cause.split(" ")[0] : undefined,
+      isDisconnect,
     });
   }
 }

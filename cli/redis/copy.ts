@@ -14,7 +14,8 @@ import { ScanProgress } from "../progress.ts";
 import { awaitCluster, retryBatch, withRetries } from "../retry.ts";
 import type { RedisAddress } from "./address.ts";
 import { SourceError } from "./connection.ts";
-import { Inventory, type KeyName } from "./inventory.ts";
+import { explainInventoryError, Inventory, type KeyName } from "./inventory.ts";
+import { EvictionError } from "./room.ts";
 import { RedisSource, type SourceKey } from "./source.ts";
 import { EXPIRY_TOLERANCE_MS, type Fingerprint, fingerprint, isSame, storedContent } from "./values.ts";
 
@@ -49,6 +50,8 @@ export async function importRedis(
     const job = { client, admins: [], startedAt: new Date(nowMs()), source: copy, summary: copy.findings };
     const code = await runImport({ ...job, verb: "copy" }, options, io);
     return copy.report() ? code : EXIT.failed;
+  } catch (error) {
+    throw explainInventoryError(error);
   } finally {
     inventory.close();
     client.close();
@@ -73,10 +76,14 @@ const MAX_EXAMPLES = 5;
 class RedisCopy {
   /** It measures in keys, and not in bytes. */
   readonly progress: ImportProgress;
-  /** Counts keys: those that Redis changed during the copy, those that only the store has, and the deleted ones of those. */
-  readonly findings = { changedInRedis: 0, extra: 0, extraDeleted: 0 };
+  /**
+   * Counts keys: those that Redis changed or evicted during the copy, those in slots that their shard does not own,
+   * those that only the store has, and the deleted ones of those.
+   */
+  readonly findings = { changedInRedis: 0, evictedInRedis: 0, strayInRedis: 0, extra: 0, extraDeleted: 0 };
   readonly #examples = { changedInRedis: [] as string[], extra: [] as string[] };
   readonly #options: CopyOptions;
+  #eviction: EvictionError | undefined;
   #copiedKeys = 0;
   #checkedKeys = 0;
 
@@ -113,13 +120,23 @@ class RedisCopy {
   }
 
   async run(importer: BatchImporter): Promise<void> {
-    const { inventory, nowMs, flags } = this.#options;
-    await this.#retryScan(() => importLines(importer, this.#readMissing(importer), this.progress));
-    await this.#retryScan(() => this.#check());
+    const { source, inventory, nowMs, flags, io } = this.#options;
+    try {
+      await this.#retryScan(() => source.checkRoom(io));
+      await this.#retryScan(() => importLines(importer, this.#readMissing(importer), this.progress));
+      await this.#retryScan(() => this.#check());
+    } catch (error) {
+      if (!(error instanceof EvictionError)) throw error;
+      // Any other failure ends with the advice to repeat the command, which here could delete the only copy of a key.
+      this.#eviction = error;
+      this.findings.evictedInRedis = error.evictedKeys;
+      return;
+    }
     const afterMs = nowMs() + EXPIRY_TOLERANCE_MS;
     for (const name of inventory.missingFromCheck("copy", afterMs)) this.#count("changedInRedis", name);
     // Only a Redis that has stood still is evidence that it lacks a key.
     if (this.findings.changedInRedis > 0) return;
+    this.findings.strayInRedis = source.strays.count;
     for (const name of inventory.missingFromCheck("store", afterMs)) this.#count("extra", name);
     if (flags.extra === "delete" && !flags.dryRun && this.#hasCopiedAll())
       await this.#delete(inventory.missingFromCheck("store", afterMs));
@@ -127,11 +144,17 @@ class RedisCopy {
 
   /** Explains how the store differs from Redis, beyond rejected keys. Returns whether the copy is complete. */
   report(): boolean {
-    const { io, flags } = this.#options;
-    const { changedInRedis, extra } = this.findings;
+    const { source, io, flags } = this.#options;
+    const { changedInRedis, strayInRedis, extra } = this.findings;
+    if (strayInRedis > 0)
+      io.err(
+        `Left out ${strayInRedis} keys that no client can read, because their shard does not own their slot` +
+          `${source.strays.example === undefined ? "" : `, such as ${source.strays.example}`}.\n`,
+      );
     const skipped = this.progress.counts.changed + this.progress.counts.deleted;
     const extraKeys = `${extra} keys that Redis does not have, such as ${this.#examples.extra.join(", ")}`;
     const problems = [
+      this.#eviction !== undefined && `${this.#eviction.message}.`,
       skipped > 0 && `${skipped} keys were skipped, because the store has changed or deleted them.`,
       changedInRedis > 0 &&
         `${changedInRedis} keys changed in Redis meanwhile, such as ${this.#examples.changedInRedis.join(", ")}. ` +

@@ -44,3 +44,14 @@ export class Inventory {
     this.#database.close();
   }
 }
+
+/** Names the remedy if the inventory's file has failed, and returns any other error as it is. */
+export function explainInventoryError(error: unknown): unknown {
+  if (!(error instanceof Database.SqliteError) || !/^SQLITE_(?:CANTOPEN|FULL|IOERR)/.test(error.code))
+    return error;
+  return new Error(
+    `cannot keep the names of the keys in a temporary file (${error.message}); set TMPDIR to a writable ` +
+      "directory with free space, and import again",
+    { cause: error },
+  );
+}

@@ -1,37 +1,26 @@
-import { MAX_KEY_BYTES } from "../../common/api/http.ts";
-import { formatBytes } from "../../common/format.ts";
+import { isUtf8 } from "node:buffer";
+import { formatName } from "../names.ts";
 import type { Connection, RedisCommand } from "./connection.ts";
-import type { Database } from "./shards.ts";
-import { type Content, encodeValue, MAX_ELEMENTS, type RedisType } from "./values.ts";
+import type { Database, Info } from "./info.ts";
+import { assertRoom, RESERVE } from "./room.ts";
+import { type OpenShard, type RefusedKey, scanSizes, type SizedKey, tooLarge } from "./sizes.ts";
+import { type Content, encodeValue, MAX_VALUE_BYTES, type RedisType } from "./values.ts";
 
 /** Reads the keys of one database on one server. */
 
-export type ScannedKey = { readonly key: Buffer } & (
-  | { readonly content: Content; readonly problem?: undefined }
-  /** Why the key cannot be stored. */
-  | { readonly content?: undefined; readonly problem: string }
-);
+export type ScannedKey =
+  | { readonly key: Buffer; readonly content: Content; readonly problem?: undefined }
+  | (RefusedKey & { readonly content?: undefined });
 
-const COMMANDS: Readonly<Record<RedisType, { readonly size: string; readonly read: string }>> = {
-  string: { size: "STRLEN", read: "GET" },
+const READ_COMMANDS: Readonly<Record<RedisType, string>> = {
+  string: "GET",
   // The library would turn the binary names in the reply to HGETALL into text, but only does so in lower case.
-  hash: { size: "HLEN", read: "HGETALL" },
-  set: { size: "SCARD", read: "SMEMBERS" },
+  hash: "HGETALL",
+  set: "SMEMBERS",
 };
 
-const PAGE_KEYS = 500;
-/** The most that DYNAMOKV_MAX_VALUE_BYTES can be. The nodes enforce their actual limit. */
-const MAX_VALUE_BYTES = 64 * 2 ** 20;
-/** Values are read in groups of about this size. Redis does not tell the bytes of an element, so those are a guess. */
-const GROUP_BYTES = 8 * 2 ** 20;
-const ELEMENT_BYTES = 256;
 /** Like the Redis port, which stores later expiry times as this one. */
 const LATEST_EXPIRY_MS = Date.UTC(9999, 0, 1);
-
-interface TypedKey {
-  readonly key: Buffer;
-  readonly type: RedisType;
-}
 
 /**
  * Yields every key that exists throughout the scan, possibly twice. The parts of a key that changes meanwhile may be
@@ -40,20 +29,53 @@ interface TypedKey {
  * @param nowMs returns the cluster time, which is also that of the expiry times
  */
 export async function* scanDatabase(
-  connection: Connection,
+  shard: OpenShard,
   { number, hasFieldTtls }: Database,
   nowMs: () => number,
 ): AsyncGenerator<ScannedKey, void, undefined> {
-  await connection.call("SELECT", number);
+  const { connection, budget } = shard;
   const skewMs = await measureSkew(connection, nowMs);
-  let cursor = "0";
-  do {
-    const [next, keys] = await connection.call<[Buffer, Buffer[]]>("SCAN", cursor, "COUNT", PAGE_KEYS);
-    cursor = String(next);
-    const { groups, refused } = await inspect(connection, keys);
+  for await (const { sized, refused } of scanSizes(shard, number)) {
     yield* refused;
-    for (const group of groups) yield* await readValues(connection, group, { skewMs, hasFieldTtls });
-  } while (cursor !== "0");
+    while (sized.length > 0) {
+      // The caller may have taken long over the previous keys, and the server may have filled up meanwhile.
+      const info = await shard.check();
+      const group = sized.splice(0, countFitting(sized, budget.pipelineBytes(info)));
+      const only = group.length === 1 ? group[0] : undefined;
+      if (only !== undefined) {
+        const problem = budget.refusal(only.bytes, info);
+        if (problem !== undefined) {
+          yield { key: only.key, problem };
+          continue;
+        }
+        assertRoomForKey(info, RESERVE.toContinue, only, number);
+      }
+      yield* await budget.watch(readValues(connection, group, { skewMs, hasFieldTtls }), only?.bytes);
+    }
+  }
+}
+
+/** Throws an EvictionError unless the server can send the key's value, and still has `reserve` bytes. */
+export function assertRoomForKey(
+  info: Info,
+  reserve: number,
+  { key, bytes }: SizedKey,
+  database: number,
+): void {
+  const purpose = `to read ${nameKey(key, database)}`;
+  assertRoom(info, { reserve, reply: { bytes, purpose } });
+}
+
+/** For messages. */
+export function nameKey(key: Buffer, database: number): string {
+  return formatName({ bucket: `db${database}`, key: isUtf8(key) ? key.toString() : key });
+}
+
+/** How many of the first keys have at most that size together, but at least one. */
+function countFitting(keys: readonly SizedKey[], maxBytes: number): number {
+  let bytes = 0;
+  const count = keys.findIndex((key) => (bytes += key.bytes) > maxBytes);
+  return count === -1 ? keys.length : Math.max(1, count);
 }
 
 /** What to add to the server's clock to get cluster time: 0 if the round trip can explain their difference. */
@@ -68,55 +90,15 @@ function parseTime(reply: unknown): number {
   return 1_000 * seconds! + Math.floor(microseconds! / 1_000);
 }
 
-/** Refuses keys before their values are read, because reading a huge one would stall Redis and exhaust our memory. */
-async function inspect(
-  connection: Connection,
-  keys: readonly Buffer[],
-): Promise<{ groups: TypedKey[][]; refused: ScannedKey[] }> {
-  const refused: ScannedKey[] = [];
-  const typed: TypedKey[] = [];
-  const types = await connection.send(keys.map((key) => ["TYPE", key]));
-  for (const [i, key] of keys.entries()) {
-    const type = String(types[i]);
-    if (type === "none") continue;
-    if (!Object.hasOwn(COMMANDS, type)) refused.push({ key, problem: `the type ${type} is not supported` });
-    else if (key.length === 0 || key.length > MAX_KEY_BYTES)
-      refused.push({ key, problem: `a key must have 1 to ${MAX_KEY_BYTES} bytes` });
-    else typed.push({ key, type: type as RedisType });
-  }
-  const sizes = (await connection.send(typed.map(({ key, type }) => [COMMANDS[type].size, key]))) as number[];
-  const groups: TypedKey[][] = [];
-  let groupBytes = Infinity;
-  for (const [i, { key, type }] of typed.entries()) {
-    const size = sizes[i]!;
-    if (type === "string" && size > MAX_VALUE_BYTES) refused.push(tooLarge(key, size));
-    else if (type !== "string" && size > MAX_ELEMENTS)
-      refused.push({ key, problem: `the ${type} has ${size} elements, and the limit is ${MAX_ELEMENTS}` });
-    else {
-      if (groupBytes >= GROUP_BYTES) {
-        groups.push([]);
-        groupBytes = 0;
-      }
-      groups.at(-1)!.push({ key, type });
-      groupBytes += type === "string" ? size : size * ELEMENT_BYTES;
-    }
-  }
-  return { groups, refused };
-}
-
-function tooLarge(key: Buffer, bytes: number): ScannedKey {
-  return { key, problem: `a value of ${formatBytes(bytes)} is too large` };
-}
-
 /** Leaves out the keys that no longer exist. */
 async function readValues(
   connection: Connection,
-  keys: readonly TypedKey[],
+  keys: readonly SizedKey[],
   { skewMs, hasFieldTtls }: { skewMs: number; hasFieldTtls: boolean },
 ): Promise<ScannedKey[]> {
   // PEXPIRETIME would replace the last two, but needs Redis 7.
   const replies = await connection.send(
-    keys.flatMap(({ key, type }): RedisCommand[] => [[COMMANDS[type].read, key], ["PTTL", key], ["TIME"]]),
+    keys.flatMap(({ key, type }): RedisCommand[] => [[READ_COMMANDS[type], key], ["PTTL", key], ["TIME"]]),
   );
   const found = keys.flatMap(({ key, type }, i) => {
     const [value, ttlMs, time] = replies.slice(3 * i, 3 * i + 3) as [

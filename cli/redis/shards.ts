@@ -1,22 +1,12 @@
 import type { RedisAddress } from "./address.ts";
 import { Connection, type Server, SourceError } from "./connection.ts";
+import { Info } from "./info.ts";
 
 /** Finds the servers that together have every key: a single one, or the primaries of a Cluster. */
 
 export interface Shard {
   readonly connection: Connection;
-  /** Changes when the server restarts. Empty if the server does not tell it. */
-  readonly runId: string;
-  /** Those that have keys. */
-  readonly databases: readonly Database[];
-}
-
-export interface Database {
-  readonly number: number;
-  /** Includes keys that have expired, but are not yet removed. */
-  readonly keys: number;
-  /** Whether some hash has a field with a TTL. */
-  readonly hasFieldTtls: boolean;
+  readonly info: Info;
 }
 
 const SLOTS = 16_384;
@@ -24,19 +14,24 @@ const SLOTS = 16_384;
 /**
  * Lets `read` use the shards, and closes their connections. Rejects with a SourceError unless they had all keys, and
  * each had the same slots, before and after. A key that moves between shards could otherwise escape every scan.
+ *
+ * @param admit gets each primary's first reply, and throws if that server must not be sent anything more
  */
 export async function* withShards<T>(
   address: RedisAddress,
+  admit: (info: Info) => void,
   read: (shards: readonly Shard[]) => AsyncIterable<T> | Iterable<T>,
 ): AsyncGenerator<T, void, undefined> {
   const seed = new Connection(address, address);
   let primaries: Connection[] = [];
   try {
-    const info = String(await seed.call("INFO"));
-    const isCluster = field(info, "cluster_enabled") === "1";
+    const info = await Info.read(seed);
+    const { isCluster } = info;
+    if (!isCluster) assertPrimary(info);
+    if (!info.isReplica) admit(info);
     if (isCluster)
       primaries = (await listPrimaries(seed, address)).map((each) => new Connection(each, address));
-    else assertPrimary(seed, info);
+    for (const primary of primaries) admit(await readPrimaryInfo(primary));
     const before = await readLayout(primaries);
     if (isCluster && before.slots !== SLOTS)
       throw unstable(`its primaries have ${before.slots} slots instead of ${SLOTS}`);
@@ -48,17 +43,20 @@ export async function* withShards<T>(
   }
 }
 
-function field(info: string, name: string): string | undefined {
-  return new RegExp(`^${name}:(.*)`, "m").exec(info)?.[1];
+function assertPrimary(info: Info): void {
+  const primary = `${info.text("master_host")}:${info.text("master_port")}`;
+  const problem =
+    info.text("sentinel_masters") !== undefined
+      ? "a Sentinel, which has no keys; name the primary"
+      : info.isReplica && `a replica, which may lack keys; name its primary, ${primary}`;
+  if (problem !== false)
+    throw new SourceError(`Redis at ${info.server} is ${problem}`, { isTransient: false });
 }
 
-function assertPrimary({ name }: Connection, info: string): void {
-  const primary = `${field(info, "master_host")}:${field(info, "master_port")}`;
-  const problem =
-    field(info, "sentinel_masters") !== undefined
-      ? "a Sentinel, which has no keys; name the primary"
-      : field(info, "role") === "slave" && `a replica, which may lack keys; name its primary, ${primary}`;
-  if (problem !== false) throw new SourceError(`Redis at ${name} is ${problem}`, { isTransient: false });
+async function readPrimaryInfo(connection: Connection): Promise<Info> {
+  const info = await Info.read(connection);
+  if (info.isReplica) throw unstable(`${info.server} is no longer a primary`);
+  return info;
 }
 
 async function listPrimaries(seed: Connection, address: RedisAddress): Promise<Server[]> {
@@ -87,7 +85,7 @@ async function readLayout(primaries: readonly Connection[]): Promise<{ slots: nu
 }
 
 function unstable(problem: string): SourceError {
-  const advice = "let a resharding finish, or see `redis-cli --cluster check`";
+  const advice = "let a resharding or failover finish, or see `redis-cli --cluster check`";
   return new SourceError(`cannot read all of the Redis Cluster: ${problem}; ${advice}`, {
     isTransient: true,
   });
@@ -95,12 +93,6 @@ function unstable(problem: string): SourceError {
 
 async function describeShard(connection: Connection): Promise<Shard> {
   // A server that is loading its data replies to INFO with too few keys, but refuses this.
-  const [, info] = await connection.send([["DBSIZE"], ["INFO"]]);
-  const databases = [...String(info).matchAll(/^db(\d+):keys=(\d+).*/gm)].map(([line, number, keys]) => ({
-    number: Number(number),
-    keys: Number(keys),
-    // The second name is Valkey's.
-    hasFieldTtls: /(?:subexpiry|volatile_items)=[1-9]/.test(line),
-  }));
-  return { connection, runId: field(String(info), "run_id") ?? "", databases };
+  await connection.call("DBSIZE");
+  return { connection, info: await readPrimaryInfo(connection) };
 }

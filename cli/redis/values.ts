@@ -10,6 +10,9 @@ export type RedisType = "string" | "hash" | "set";
 /** The most fields or members that the Redis port accepts. */
 export const MAX_ELEMENTS = 2_000;
 
+/** The most that DYNAMOKV_MAX_VALUE_BYTES can be. The nodes enforce their actual limit. */
+export const MAX_VALUE_BYTES = 64 * 2 ** 20;
+
 const COLLECTION_TYPE = "application/vnd.dynamokv.document+json";
 
 export interface Content {

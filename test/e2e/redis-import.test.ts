@@ -1,6 +1,4 @@
 import { execFileSync } from "node:child_process";
-import { once } from "node:events";
-import { type AddressInfo, connect, createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { Cluster, Redis } from "ioredis";
@@ -54,32 +52,6 @@ describe("dynamokv import from Redis", () => {
       expect(actual[key], key).to.deep.include(value);
       expect(actual[key]!.expires, key).to.be.closeTo(expires, expires === -1 ? 0 : 1_000);
     }
-  }
-
-  /** Forwards to the server, but runs `action` before the nth request that has `word`. Drops the connection if that returns true. */
-  async function intercept(
-    target: { port: number },
-    word: string,
-    nth: number,
-    action: () => Promise<unknown>,
-  ) {
-    let seen = 0;
-    const proxy = createServer((socket) => {
-      const server = connect(target.port, "127.0.0.1").on("error", () => socket.destroy());
-      server.pipe(socket);
-      const forward = async () => {
-        for await (const chunk of socket) {
-          if (chunk.includes(word) && ++seen === nth && (await action()) === true) return;
-          server.write(chunk);
-        }
-      };
-      void forward()
-        .catch(() => undefined)
-        .finally(() => server.destroy());
-    }).listen(0, "127.0.0.1");
-    closers.push(() => proxy.close());
-    await once(proxy, "listening");
-    return (proxy.address() as AddressInfo).port;
   }
 
   it("copies strings, hashes and sets with any bytes and their TTLs, as the Redis port would store them", async () => {
@@ -218,7 +190,7 @@ describe("dynamokv import from Redis", () => {
     await useNewDatabase();
     await ours.set("own", 1);
     await source.client.mset("still", 1, "changed", 1, "deleted", 1, "limited", 1);
-    const port = await intercept(source, "SCAN", 2, () =>
+    const port = await servers.intercept(source, "SCAN", 2, () =>
       source.client.multi().mset("changed", 2, "added", 1).del("deleted").expire("limited", 600).exec(),
     );
     const { err } = expectCode(await run(`redis://127.0.0.1:${port}/0`, ...into(), "--extra", "delete"), 1);
@@ -245,7 +217,7 @@ describe("dynamokv import from Redis", () => {
       await fill();
       const server = { port: source.port };
       // The survey asks first, and each scan again. The scan that loses its connection starts over.
-      const port = await intercept(server, "DBSIZE", 2, async () => (await lose(server), true));
+      const port = await servers.intercept(server, "DBSIZE", 2, async () => (await lose(server), true));
       const args = [`redis://127.0.0.1:${port}/0`, ...into(), "--replace", "--extra", "delete"];
       expect(expectCode(await run(...args), 1).err).to.include(message);
       expect(await ours.keys("*")).to.have.members(keys);
@@ -257,7 +229,7 @@ describe("dynamokv import from Redis", () => {
     await source.client.mset(range(1_200).flatMap((i) => [`k${i}`, i]));
     await source.client.mset(range(50).flatMap((i) => [`brief${i}`, i]));
     for (const i of range(50)) await source.client.pexpire(`brief${i}`, 3_000);
-    const port = await intercept(source, "SCAN", 2, () => sleep(3_100, true));
+    const port = await servers.intercept(source, "SCAN", 2, () => sleep(3_100, true));
     const { err } = expectCode(await run(`redis://127.0.0.1:${port}/0`, ...into()), 0);
     expect(err).to.include("Trying again");
     await expectEqual(source.client);
@@ -267,7 +239,7 @@ describe("dynamokv import from Redis", () => {
     await useNewDatabase();
     await source.client.mset(range(3_000).flatMap((i) => [`k${i}`, i]));
     let isDue = false;
-    const port = await intercept(source, "SCAN", 4, () => ((isDue = true), sleep(1_000)));
+    const port = await servers.intercept(source, "SCAN", 6, () => ((isDue = true), sleep(1_000)));
     const args = ["import", `redis://127.0.0.1:${port}/0`, ...into()];
     expect((await harness.command(3, args, { killWhen: () => isDue })).code).to.equal(null);
     const { stored, same } = await counts(0);
@@ -350,22 +322,12 @@ describe("dynamokv import from Redis", () => {
       closers.push(() => cluster.disconnect());
     });
 
-    /** Makes the clients of this shard go through `intercept`. */
-    async function interceptShard(shard: RedisServer, nth: number, action: () => Promise<unknown>) {
-      const port = await intercept(shard, "SCAN", nth, action);
-      await shard.client.config("SET", "cluster-announce-port", port);
-      for (const { client } of nodes)
-        await until(async () =>
-          (await client.cluster("SLOTS")).some(([, , primary]) => primary![1] === port),
-        );
-    }
-
     it("is copied in full from a replica's address, although two nodes pause for 3 s", async () => {
       await Promise.all(range(3_000).map((i) => cluster.hset(`device:${i}`, "id", i, BINARY, BINARY)));
       await Promise.all(range(60).map((i) => cluster.set(`session:${i}`, i, "EX", 3_600)));
       await Promise.all(range(60).map((i) => cluster.sadd(`tags:${i}`, i, "tea")));
       let pause: Promise<void> | undefined;
-      await interceptShard(nodes[1]!, 1, async () => {
+      await servers.interceptShard(nodes, nodes[1]!, 1, async () => {
         const paused = harness.nodes(3).slice(0, 2);
         await signalNodes(paused, "SIGSTOP");
         pause = sleep(3_000).then(() => signalNodes(paused, "SIGCONT"));
@@ -384,7 +346,7 @@ describe("dynamokv import from Redis", () => {
       const [to, , from] = nodes as [RedisServer, RedisServer, RedisServer];
       const key = (await from.client.randomkey())!;
       const [slot, id] = [await from.client.cluster("KEYSLOT", key), await to.client.cluster("MYID")];
-      await interceptShard(from, 1, async () => {
+      await servers.interceptShard(nodes, from, 1, async () => {
         await to.client.call("CLUSTER", "SETSLOT", slot, "IMPORTING", await from.client.cluster("MYID"));
         await from.client.call("CLUSTER", "SETSLOT", slot, "MIGRATING", id);
         await from.client.call("MIGRATE", "127.0.0.1", to.port, key, 0, 60_000);

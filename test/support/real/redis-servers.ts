@@ -1,13 +1,14 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
+import { type AddressInfo, connect, createServer, type Server } from "node:net";
 import os from "node:os";
 import path from "node:path";
 import { Redis } from "ioredis";
 import { eventually, until } from "../until.ts";
 import { reservePorts } from "./free-ports.ts";
 
-/** Real Redis servers on free loopback ports. */
+/** Real Redis or Valkey servers on free loopback ports. */
 
 export interface RedisServer {
   readonly port: number;
@@ -20,6 +21,12 @@ export interface RedisServer {
 
 export class RedisServers {
   readonly #running: RedisServer[] = [];
+  readonly #proxies: Server[] = [];
+  readonly #program: string;
+
+  constructor(program = "redis-server") {
+    this.#program = program;
+  }
 
   async start(flags: (ports: { tlsPort: number }) => string[] = () => []): Promise<RedisServer> {
     const port = reservePorts([0]);
@@ -35,7 +42,7 @@ export class RedisServers {
       "--save",
       "",
     ];
-    const child = spawn("redis-server", [...common, ...flags({ tlsPort })], {
+    const child = spawn(this.#program, [...common, ...flags({ tlsPort })], {
       cwd: directory,
       stdio: "ignore",
     });
@@ -55,7 +62,7 @@ export class RedisServers {
   async startCluster(): Promise<RedisServer[]> {
     const servers: RedisServer[] = [];
     for (let i = 0; i < 4; i++) {
-      const server = await this.start(() => ["--cluster-enabled", "yes"]);
+      const server = await this.start(() => ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]);
       await server.client.call("CLUSTER", "SET-CONFIG-EPOCH", i + 1);
       if (i < 3)
         await server.client.call("CLUSTER", "ADDSLOTSRANGE", 5_462 * i, Math.min(5_462 * i + 5_461, 16_383));
@@ -70,7 +77,50 @@ export class RedisServers {
     return servers;
   }
 
+  /**
+   * Returns the port of a proxy that forwards to the server, but runs `action` before the nth request that has `word`.
+   * It drops the connection if that returns true.
+   */
+  async intercept(
+    target: { port: number },
+    word: string,
+    nth: number,
+    action: () => Promise<unknown>,
+  ): Promise<number> {
+    let seen = 0;
+    const proxy = createServer((socket) => {
+      const server = connect(target.port, "127.0.0.1").on("error", () => socket.destroy());
+      server.pipe(socket);
+      const forward = async () => {
+        for await (const chunk of socket) {
+          if (chunk.includes(word) && ++seen === nth && (await action()) === true) return;
+          server.write(chunk);
+        }
+      };
+      void forward()
+        .catch(() => undefined)
+        .finally(() => server.destroy());
+    }).listen(0, "127.0.0.1");
+    this.#proxies.push(proxy);
+    await once(proxy, "listening");
+    return (proxy.address() as AddressInfo).port;
+  }
+
+  /** Makes the clients of one shard of the Cluster `nodes` go through `intercept`, for its nth SCAN. */
+  async interceptShard(
+    nodes: readonly RedisServer[],
+    shard: RedisServer,
+    nth: number,
+    action: () => Promise<unknown>,
+  ): Promise<void> {
+    const port = await this.intercept(shard, "SCAN", nth, action);
+    await shard.client.config("SET", "cluster-announce-port", port);
+    for (const { client } of nodes)
+      await until(async () => (await client.cluster("SLOTS")).some(([, , primary]) => primary![1] === port));
+  }
+
   async stopAll(): Promise<void> {
+    for (const proxy of this.#proxies.splice(0)) proxy.close();
     await Promise.all(this.#running.splice(0).map((server) => server.stop()));
   }
 }
