@@ -122,7 +122,7 @@ export class Keyspace {
 
   /** A name for the key that is unique across databases. */
   qualify(key: Buffer): string {
-    return `${this.#database} ${toKeyName(key)}`;
+    return qualify(this.#database, key);
   }
 
   /** Runs a step whose values are not part of the reply, and releases its memory as soon as it finishes. */
@@ -284,7 +284,11 @@ export class Keyspace {
       alwaysWaits: true,
       needsFullTimeout: isNonIdempotent,
     });
-    if (result.kind !== "failed" || result.code === "precondition_failed") return result as Answer<R>;
+    if (result.kind !== "failed") return result as Answer<R>;
+    if (result.code === "precondition_failed") {
+      if (request.op === "conditional") throw KEY_CHANGED;
+      return result as Answer<R>;
+    }
     reservation.release();
     if (result.maybeApplied && isNonIdempotent)
       throw new RedisError("UNCERTAIN", `the command may have been applied: ${result.message}`);
@@ -311,6 +315,10 @@ export function toKeyName(key: Buffer): string {
   return key.toString("latin1", 0, MAX_KEY_BYTES + 1);
 }
 
+export function qualify(database: number, key: Buffer): string {
+  return `${database} ${toKeyName(key)}`;
+}
+
 /** Other keys cannot be written, so they never exist. */
 function isStorable(key: Uint8Array): boolean {
   return key.length > 0 && key.length <= MAX_KEY_BYTES;
@@ -327,6 +335,9 @@ async function retryTransient<T>(timeoutMs: number, attempt: (deadlineMs: number
     }
   }
 }
+
+/** The failure of "checkVersion", and of all operations that were sent with it. */
+export const KEY_CHANGED = new RedisError("EXECABORT", "the watched key has changed");
 
 /** Owners are unreachable or memory is exhausted, and nothing was written, so a retry may succeed. */
 class TransientError extends RedisError {}

@@ -285,6 +285,9 @@ export class ScriptError extends RedisError {
   }
 }
 
+/** The reply to an EXEC that WATCH has aborted. It is recognized by identity, and differs from `null` only in RESP2. */
+export const NULL_ARRAY: readonly Reply[] = [];
+
 export type ProtocolVersion = 2 | 3;
 
 /** Values up to this size are copied into the surrounding string. Larger ones are written without a copy. */
@@ -307,6 +310,7 @@ export function encodeReply(
     if (typeof value === "string") text += `+${value}\r\n`;
     else if (typeof value === "number" || typeof value === "bigint") text += `:${value}\r\n`;
     else if (value === null) text += version === 3 ? "_\r\n" : "$-1\r\n";
+    else if (value === NULL_ARRAY) text += version === 3 ? "_\r\n" : "*-1\r\n";
     else if (value instanceof ScriptError) text += `-${value.line.replaceAll(/[\r\n]/g, " ")}\r\n`;
     else if (value instanceof RedisError) text += `-${oneLine(value.line)}\r\n`;
     else if (value instanceof Uint8Array) addBytes(value);

@@ -15,6 +15,7 @@ import {
   commandGenerator,
   isLinearizable,
   randomAtomicCommands,
+  randomFloat,
   type Words,
   WORKLOADS,
 } from "./redis-histories.ts";
@@ -98,6 +99,66 @@ describe("the Redis listener replies as a real Redis server does", () => {
         }
       }
     });
+
+  it("sums of random floating-point numbers", async function () {
+    // Redis has another precision on other processors.
+    if (process.arch !== "x64") this.skip();
+    const random = SeededRandom.fromSeed(PROPERTY_SEED);
+    for (const client of [real, ours]) await client.call("FLUSHDB");
+    for (let round = 0; round < scaled(100); round++) {
+      const commands = Array.from({ length: 200 }, (_, i) => {
+        const names = i % 4 === 0 ? ["SET", "HSET"] : ["INCRBYFLOAT", "HINCRBYFLOAT"];
+        return [...(round % 2 === 0 ? [names[0]!, "n"] : [names[1]!, "h", "f"]), randomFloat(random)];
+      });
+      const expected = await sendTransaction(pools.Redis[0]!, commands);
+      const actual = await sendTransaction(pools.DynamoKV[round % 3]!, commands);
+      for (const i of commands.keys())
+        expect(actual[i], JSON.stringify(commands.slice(i - (i % 4), i + 1))).to.equal(expected[i]);
+    }
+  });
+
+  it("WATCH, when another node gets commands for the key", async () => {
+    const run = async (
+      [watcher, other]: readonly Redis[],
+      start: string,
+      change: string,
+    ): Promise<unknown> => {
+      const send = async (client: Redis, text: string): Promise<unknown[]> =>
+        sendPipeline(
+          client,
+          text.split(", ").map((line) => line.split(" ")),
+        );
+      await send(other!, `DEL k, ${start}`);
+      await send(watcher!, "WATCH k");
+      await send(other!, change);
+      return send(watcher!, "MULTI, GET k, SET k mine, EXEC, GET k");
+    };
+    for (const start of ["PING", "SET k 1", "SET k 1 EX 100"])
+      for (const change of [
+        ..."GET k|SET other 1|SET k 1|SET k 2, SET k 1|SET k 1, DEL k|INCRBY k 0|INCRBYFLOAT k 0".split("|"),
+        ..."EXPIRE k 50|EXPIRE k 50 NX|PERSIST k|GETDEL k|SETNX k 1|SET k 1 XX|HDEL k f|FLUSHDB".split("|"),
+        "MULTI, SET k 1, DEL k, EXEC",
+        "SET other 1, RENAME other k",
+        "EVAL return(redis.call('GET',KEYS[1])) 1 k",
+        "EVAL return(redis.call('INCR',KEYS[1])) 1 k",
+      ])
+        expect(await run(pools.DynamoKV, start, change), `${start}, then ${change}`).to.deep.equal(
+          await run(pools.Redis, start, change),
+        );
+  });
+
+  it("the commands that begin and end a WATCH", async () => {
+    const random = SeededRandom.fromSeed(PROPERTY_SEED);
+    const lines =
+      "WATCH k|WATCH k|WATCH|UNWATCH|MULTI|MULTI|EXEC|EXEC|EXEC x|DISCARD|INCR k|INCR k|GET k|PING";
+    for (let round = 0; round < scaled(200); round++) {
+      const commands = Array.from({ length: 10 }, () => random.pick(lines.split("|")));
+      const words = ["SET k 0", ...commands, "DISCARD", "UNWATCH"].map((line) => line.split(" "));
+      expect(await sendPipeline(pools.DynamoKV[round % 3]!, words), commands.join(", ")).to.deep.equal(
+        await sendPipeline(pools.Redis[0]!, words),
+      );
+    }
+  });
 
   // Redis is the control, which shows that the model is right.
   for (const [name, pool] of Object.entries(pools))

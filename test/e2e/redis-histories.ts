@@ -35,6 +35,7 @@ const STRING_TEMPLATES = [
   "MSET key value key value",
   "INCRBY key value",
   "DECRBY key value",
+  "INCRBYFLOAT key value",
   "GETEX key option",
   "GETEX key option option",
   "EXPIRE key seconds condition",
@@ -64,6 +65,7 @@ const HASH_TEMPLATES = [
   "HSETNX key name value",
   "HINCRBY key name value",
   "HINCRBY key name value",
+  "HINCRBYFLOAT key name value",
   "HSCAN key 0 scanOption scanOption",
 ];
 
@@ -125,6 +127,32 @@ export function commandGenerator(random: SeededRandom, templates: readonly strin
   const expand = (template: string): Words =>
     template.split(" ").flatMap((word) => placeholders[word]?.() ?? word);
   return () => expand(random.pick(templates));
+}
+
+const SPECIAL_FLOATS = [
+  ..."0 -0 .5 5. . - +.e1 1e 1e+ 1E+2 inf -Infinity infinit nan NAN(1) 0x 0x. 0x1p 0X1.8P1 1,5 1_0 1f".split(
+    " ",
+  ),
+  ..."1e4932 1.18973149535723176502e4932 1.2e4932 -1e4932 1e-4950 1e-4951 2e-4951 0e999999999999".split(" "),
+  ..."1e999999999999 1e-999999999999 0x1p-16445 0x1p-16446 0x3p-16447 0x1p16383 0x1p16384".split(" "),
+  ..."18446744073709551617 18446744073709551619 18446744073709551617.0000000000000000000001".split(" "),
+  ..."0x1p-18 0x3p-18 -4e-18 -6e-18".split(" "),
+  ..."| 1|1 |1\n|1\0|٣".split("|"),
+  ...[5_119, 5_120].map((length) => "1.".padEnd(length, "3")),
+];
+
+/** Returns a text that may or may not be a `long double`. */
+export function randomFloat(random: SeededRandom): string {
+  if (random.unit() < 0.15) return random.pick(SPECIAL_FLOATS);
+  const radix = random.unit() < 0.15 ? 16 : 10;
+  const digits = (): string =>
+    Array.from({ length: random.below(random.pick([3, 8, 25])) }, () =>
+      random.below(radix).toString(radix),
+    ).join("");
+  const sign = (): string => random.pick(["", "-", "-", "+"]);
+  const fraction = random.unit() < 0.7 ? `.${digits()}` : "";
+  const exponent = `${radix === 16 ? "p" : "e"}${sign()}${random.below(random.pick([5, 25, 25, 400, 5_000]))}`;
+  return `${sign()}${radix === 16 ? "0x" : ""}${digits()}${fraction}${random.unit() < 0.3 ? exponent : ""}`;
 }
 
 /** The state of one key. Undefined if it does not exist. */

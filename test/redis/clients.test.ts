@@ -78,6 +78,17 @@ describe("redis: libraries and frameworks", () => {
       expect(await (await cluster.connect(undefined, database)).keys("*tea")).to.have.length(1);
     });
 
+  for (const [title, name, expectedOutput] of [
+    ["pybreaker opens after two failures", "circuit_breaker", "2 open open open"],
+    ["redis-py's transactions with WATCH lose no update", "optimistic_counter", "60"],
+    ["LiteLLM's commands keep one total", "shared_spend", "15 True"],
+  ] as const)
+    it(`${title}, with a client of each node`, async () => {
+      const addresses = cluster.nodes.map(({ redis }) => redis);
+      const argv = [PYTHON, "test/redis/libraries/redis_py_shared_state.py", name, ...addresses];
+      expect(await cluster.run({ argv }).output()).to.equal(expectedOutput);
+    });
+
   it("Keyv clears a cache that has had more keys than a set can hold", async () => {
     expect(await run(MANY_CACHED_KEYS, "use", 9)).to.equal("green gone");
   });

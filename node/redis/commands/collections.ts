@@ -1,13 +1,20 @@
 import { toBytes, toText } from "../../../common/redis-elements.ts";
-import type { CollectionType, Outcome } from "../../core/coordinator/conditional/key-operations.ts";
+import {
+  addFloat,
+  type CollectionType,
+  type Outcome,
+} from "../../core/coordinator/conditional/key-operations.ts";
+import { parseLongDouble } from "../../core/coordinator/conditional/long-double.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import {
   type Command,
+  notAFloatError,
   okIfApplied,
   ONE_KEY,
   oneIfApplied,
   parseInteger,
   type Step,
+  toFloatText,
   wrongArityError,
 } from "./command.ts";
 import { filterByPattern, parseScanOptions } from "./scan.ts";
@@ -64,6 +71,7 @@ export const CONDITIONAL_HASH_COMMANDS: Readonly<Record<string, Command>> = {
     permissions: ["read", "write"],
   },
   HINCRBY: { ...write(4, incrementField), permissions: ["read", "write"] },
+  HINCRBYFLOAT: { ...write(4, incrementFloatField), permissions: ["read", "write"] },
 };
 
 /** A command whose arguments after the key are names of elements. */
@@ -161,6 +169,19 @@ function incrementField(key: Buffer, [field, argument]: readonly Buffer[]): Step
     key,
     operation: { kind: "incrementField", type: "hash", name, amount: String(amount), timeToLive: undefined },
     reply: ({ elements }) => BigInt(elements.get(name) ?? 0) + amount,
+    isNonIdempotent: true,
+  };
+}
+
+function incrementFloatField(key: Buffer, [field, argument]: readonly Buffer[]): Step {
+  const [name, amount] = [toText(field!), toFloatText(argument!)];
+  const number = parseLongDouble(amount);
+  if (number === undefined) throw notAFloatError();
+  if (number === "infinite") throw new RedisError("ERR", "value is NaN or Infinity");
+  return {
+    key,
+    operation: { kind: "incrementFloatField", type: "hash", name, amount, timeToLive: undefined },
+    reply: ({ elements }) => Buffer.from((addFloat(elements.get(name), amount) as { text: string }).text),
     isNonIdempotent: true,
   };
 }

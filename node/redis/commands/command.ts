@@ -6,6 +6,7 @@ import {
   type Outcome,
   parseInt64,
 } from "../../core/coordinator/conditional/key-operations.ts";
+import { MAX_FLOAT_LENGTH } from "../../core/coordinator/conditional/long-double.ts";
 import type { RequestedTimeToLive } from "../../core/coordinator/types.ts";
 import { MAX_DOCUMENT_BYTES } from "../../core/version/document.ts";
 import { EVICTION_MARK_MS, isEviction } from "../../core/version/lifetime.ts";
@@ -54,6 +55,8 @@ export interface Step {
   readonly copiesValue?: boolean;
   /** Set for a script whose source has yet to be looked up. */
   readonly sha1?: string;
+  /** Set for "checkVersion", because a pipelined WATCH may still be reading it. */
+  readonly version?: Promise<Uint8Array>;
 }
 
 /** A step that only reads. With a `type`, it fails if the key has another. */
@@ -105,6 +108,10 @@ export function notAnIntegerError(): RedisError {
   return new RedisError("ERR", "value is not an integer or out of range");
 }
 
+export function notAFloatError(): RedisError {
+  return new RedisError("ERR", "value is not a valid float");
+}
+
 export function toOperationError(error: OperationError, maxValueBytes: number): RedisError {
   switch (error) {
     case "wrong_type":
@@ -113,6 +120,12 @@ export function toOperationError(error: OperationError, maxValueBytes: number): 
       return notAnIntegerError();
     case "field_not_an_integer":
       return new RedisError("ERR", "hash value is not an integer");
+    case "not_a_float":
+      return notAFloatError();
+    case "field_not_a_float":
+      return new RedisError("ERR", "hash value is not a float");
+    case "not_finite":
+      return new RedisError("ERR", "increment would produce NaN or Infinity");
     case "overflow":
       return new RedisError("ERR", "increment or decrement would overflow");
     case "too_large":
@@ -128,6 +141,11 @@ export function parseInteger(argument: Buffer | undefined): bigint {
   const number = argument && parseInt64(argument);
   if (number === undefined) throw notAnIntegerError();
   return number;
+}
+
+/** The text of a floating-point argument. If it is too long to be valid, so is the result. */
+export function toFloatText(argument: Buffer): string {
+  return argument.toString("latin1", 0, MAX_FLOAT_LENGTH);
 }
 
 /** Uppercases an argument, because command and option names are case-insensitive. It drops what is too long for a name. */

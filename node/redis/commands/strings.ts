@@ -25,6 +25,7 @@ import {
   type Step,
   syntaxError,
   type TimeUnit,
+  toFloatText,
   toKeyword,
   wrongArityError,
   wrongTypeError,
@@ -104,6 +105,7 @@ export const CONDITIONAL_COMMANDS: Readonly<Record<string, Command>> = {
   DECR: readAndWrite(2, (key) => increment(key, -1n)),
   INCRBY: readAndWrite(3, (key, amount) => increment(key, parseInteger(amount))),
   DECRBY: readAndWrite(3, (key, amount) => increment(key, -parseInteger(amount))),
+  INCRBYFLOAT: readAndWrite(3, incrementFloat),
 };
 
 function readOne(reply: Step["reply"], type?: KeyType): Command {
@@ -235,6 +237,12 @@ function increment(key: Buffer, amount: bigint): Step {
   if (!isInt64(amount)) throw new RedisError("ERR", "decrement would overflow");
   const operation = { kind: "increment", type: "string", amount: String(amount) } as const;
   return { key, operation, reply: ({ after }) => parseInt64(after!.value)!, isNonIdempotent: true };
+}
+
+/** The owner parses the amount, because Redis checks the key's type first. */
+function incrementFloat(key: Buffer, amount: Buffer): Step {
+  const operation = { kind: "incrementFloat", type: "string", amount: toFloatText(amount) } as const;
+  return { key, operation, reply: ({ after }) => after!.value, isNonIdempotent: true };
 }
 
 /** The size of the key and its stored value. Without this command, `redis-cli --memkeys` reports 0 bytes. */

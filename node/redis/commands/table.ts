@@ -9,6 +9,7 @@ import { EXPIRY_COMMANDS } from "./expire.ts";
 import { SCAN_COMMANDS } from "./scan.ts";
 import { SCRIPT_COMMANDS } from "./scripts.ts";
 import { CONDITIONAL_COMMANDS, STRING_COMMANDS } from "./strings.ts";
+import { WATCH } from "./watch.ts";
 
 /**
  * The table of Redis commands: lookup, permission checks, metric labels, and the commands that are
@@ -25,6 +26,7 @@ export const COMMANDS: ReadonlyMap<string, Command> = new Map(
     ...EXPIRY_COMMANDS,
     ...SCAN_COMMANDS,
     ...SCRIPT_COMMANDS,
+    WATCH,
   }),
 );
 
@@ -165,8 +167,8 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
       "XREVRANGE XLEN XDEL XTRIM XACK XGROUP XCLAIM XAUTOCLAIM XPENDING XINFO XSETID XACKDEL XDELEX SORT SORT_RO",
   ],
   [
-    "nothing is atomic across keys; to change one key only if it is unchanged, use SET with IFEQ",
-    "WATCH MSETEX COPY RENAMENX MOVE SWAPDB SMOVE SUNIONSTORE SINTERSTORE SDIFFSTORE",
+    "nothing is atomic across keys; to change one key only if it is unchanged, use WATCH, or SET with IFEQ",
+    "MSETEX COPY RENAMENX MOVE SWAPDB SMOVE SUNIONSTORE SINTERSTORE SDIFFSTORE",
   ],
   [
     "read the whole hash or set with HGETALL or SMEMBERS, and compute the result in the client",
@@ -180,7 +182,6 @@ const UNSUPPORTED_GROUPS: readonly (readonly [reason: string, names: string])[] 
     "only a whole key can have a TTL",
     "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HEXPIRETIME HPEXPIRETIME HTTL HPTTL HPERSIST HGETEX HSETEX",
   ],
-  ["counters are integers: use INCRBY or HINCRBY with a smaller unit", "INCRBYFLOAT HINCRBYFLOAT"],
   ["send the script with EVAL", "FCALL FCALL_RO FUNCTION"],
   [
     "values can only be written in full, and read with GET or GETRANGE",

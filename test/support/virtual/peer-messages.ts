@@ -1,4 +1,5 @@
 import { mock } from "node:test";
+import { requestError } from "../../../node/core/coordinator/quorum/plan.ts";
 import { type Endpoint, ENDPOINT_IDS, type EndpointName } from "../../../node/core/rpc/endpoint.ts";
 import { decodeEnvelope, encodeRequest, encodeResponse, KIND } from "../../../node/core/rpc/messages.ts";
 import { Rpc } from "../../../node/core/rpc/rpc.ts";
@@ -51,6 +52,38 @@ const EXAMPLES: Partial<Record<EndpointName, readonly [request: unknown, respons
   "conditional.fence": [
     { generation: 0, epoch: 2, ballot: { generation: 0, epoch: 2, counter: 300, member: 1 } },
     true,
+  ],
+  "forward.6": [
+    {
+      ringVersion: { generation: 0, epoch: 2 },
+      body: {
+        operation: "conditional",
+        timing: { sentAtMs: 1_000, failoverAfterMs: 75, deadlineMs: 3_000 },
+        request: {
+          bucket: Uint8Array.of(98),
+          key: Uint8Array.of(107),
+          options: { pr: 2, pw: 2, timeoutMs: 1_500 },
+          requestId: "r1",
+          isRetry: false,
+          receivedMs: 1_700_000_000_000,
+          sinceMs: 1_700_000_000_000,
+          command: {
+            kind: "operations",
+            operations: [
+              { kind: "checkVersion", version: Uint8Array.of(1, 2) },
+              { kind: "incrementFloat", type: "string", amount: "0.5" },
+              { kind: "incrementFloatField", type: "hash", name: "f", amount: "1e3", timeToLive: undefined },
+              { kind: "readVersion" },
+            ],
+          },
+        },
+      },
+    },
+    {
+      kind: "decided",
+      isFinal: false,
+      result: requestError("precondition_failed", "the key has changed"),
+    },
   ],
   "handoff.compare": [undefined, undefined],
   "quota.usage": [

@@ -20,6 +20,7 @@ import { type Expiry, expiryCodec, isEviction, NO_EXPIRY, ownExpiryMs } from "..
 import { recordLimits } from "../../version/limits.ts";
 import { type CoordinatorDeps, resolveTimeToLive, timeToLiveCodec, toExpiry } from "../quorum/plan.ts";
 import type { GetRequest, RequestedTimeToLive, RequestError, TimeToLive } from "../types.ts";
+import { formatSum, MAX_FLOAT_LENGTH, parseLongDouble } from "./long-double.ts";
 
 /**
  * The operations that a conditional write (conditional-request.ts) applies to the value of one key, as a pure
@@ -57,6 +58,8 @@ export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
   | { readonly kind: "take"; readonly type: "string"; readonly ifEqual?: Uint8Array | undefined }
   /** Adds to a 64-bit decimal integer (0 if absent) and keeps its expiry, unless that is the default. */
   | { readonly kind: "increment"; readonly type: "string"; readonly amount: string }
+  /** Likewise for a floating-point number (long-double.ts). The amount may be any text. */
+  | { readonly kind: "incrementFloat"; readonly type: "string"; readonly amount: string }
   /** Changes the expiry of an existing value if all conditions hold. */
   | {
       readonly kind: "expire";
@@ -70,7 +73,7 @@ export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
       readonly type: CollectionType;
       readonly names: readonly string[] | undefined;
     }
-  /** Here and in "incrementField", `timeToLive` applies only if the key has no value, or only the default TTL. */
+  /** Here and in the increments of a field, `timeToLive` applies only if the key has no value, or only the default TTL. */
   | {
       readonly kind: "putElements";
       readonly type: CollectionType;
@@ -87,6 +90,17 @@ export type KeyOperation<Ttl = TimeToLive | Expiry | undefined> =
       readonly amount: string;
       readonly timeToLive: Ttl;
     }
+  | {
+      readonly kind: "incrementFloatField";
+      readonly type: "hash";
+      readonly name: string;
+      readonly amount: string;
+      readonly timeToLive: Ttl;
+    }
+  /** Returns the key's version (key-version.ts) as its `reply`. It must be the only operation of its request. */
+  | { readonly kind: "readVersion" }
+  /** It must come first. Unless the key still has this version, the request fails with `precondition_failed`. */
+  | { readonly kind: "checkVersion"; readonly version: Uint8Array }
   | ScriptOperation;
 
 /** A program that applies other operations (scripts.ts). */
@@ -149,7 +163,14 @@ export interface TypedValue {
 }
 
 export type OperationError =
-  "wrong_type" | "not_an_integer" | "field_not_an_integer" | "overflow" | "too_large";
+  | "wrong_type"
+  | "not_an_integer"
+  | "field_not_an_integer"
+  | "overflow"
+  | "too_large"
+  | "not_a_float"
+  | "field_not_a_float"
+  | "not_finite";
 
 /** The effect of one operation. */
 export interface Outcome {
@@ -160,7 +181,7 @@ export interface Outcome {
   readonly after: TypedValue | undefined;
   /** The previous values of the existing elements that the operation names. */
   readonly elements: ReadonlyMap<string, string>;
-  /** What a script returned. The other fields are then those of `NO_EFFECT`. */
+  /** What a script or "readVersion" returned. The other fields are then those of `NO_EFFECT`. */
   readonly reply?: Uint8Array;
 }
 
@@ -179,7 +200,12 @@ export const NO_EFFECT: Outcome = {
 
 export function isRead(operation: KeyOperation<unknown>): operation is ReadOperation {
   if (operation.kind === "script") return operation.access === "read";
-  return operation.kind === "read" || operation.kind === "readElements";
+  const { kind } = operation;
+  return kind === "read" || kind === "readElements" || kind === "readVersion" || kind === "checkVersion";
+}
+
+function incrementsString({ kind }: KeyOperation<unknown>): boolean {
+  return kind === "increment" || kind === "incrementFloat";
 }
 
 export function isScript(operation: KeyOperation<unknown>): operation is ScriptOperation {
@@ -200,7 +226,7 @@ export function toBriefOutcome(operation: KeyOperation, outcome: Outcome): Outco
   return {
     ...outcome,
     before: returnsOldString(operation) ? before : briefBefore,
-    after: kind === "increment" && after ? { ...after, lifetime: NO_EXPIRY } : brief(after),
+    after: incrementsString(operation) && after ? { ...after, lifetime: NO_EXPIRY } : brief(after),
     elements:
       kind === "putElements" || outcome.error !== undefined
         ? NO_ELEMENTS
@@ -215,7 +241,7 @@ function returnsOldString(operation: KeyOperation): boolean {
   if (operation.kind === "take") return operation.ifEqual === undefined;
   return (
     operation.kind === "read" ||
-    (operation.kind !== "increment" && "type" in operation && operation.type === "string")
+    (!incrementsString(operation) && "type" in operation && operation.type === "string")
   );
 }
 
@@ -228,11 +254,13 @@ export function returnsStoredData(operation: KeyOperation): boolean {
 export function addsData(operation: KeyOperation<unknown>): boolean {
   const { kind } = operation;
   if (kind === "script") return operation.access === "write";
-  return kind === "put" || kind === "increment" || kind === "putElements" || kind === "incrementField";
+  const incrementsField = kind === "incrementField" || kind === "incrementFloatField";
+  return kind === "put" || kind === "putElements" || incrementsString(operation) || incrementsField;
 }
 
 type ReadOperation =
-  Extract<KeyOperation, { kind: "read" | "readElements" }> | (ScriptOperation & { access: "read" });
+  | Extract<KeyOperation, { kind: "read" | "readElements" | "readVersion" | "checkVersion" }>
+  | (ScriptOperation & { access: "read" });
 
 /** Applies the operations in order. See `KeyState` for the parameters. */
 export function applyOperations(
@@ -330,6 +358,8 @@ export class KeyState {
         throw new Error("a script cannot be applied without an interpreter");
       case "read":
       case "readElements":
+      case "readVersion":
+      case "checkVersion":
         return "unchanged";
       case "put": {
         const { value, condition, timeToLive, keepsExpiry } = operation;
@@ -350,6 +380,13 @@ export class KeyState {
         this.#update("string", fromLatin1(String(sum)), undefined);
         this.#content = { value: encodeUtf8(formatInteger(sum)), contentType: DOCUMENT_CONTENT_TYPE };
         return "applied";
+      }
+      case "incrementFloat": {
+        const sum = addFloat(
+          current && toLatin1(current.value.subarray(0, MAX_FLOAT_LENGTH)),
+          operation.amount,
+        );
+        return typeof sum === "string" ? sum : this.#update("string", fromLatin1(sum.text), undefined);
       }
       case "expire": {
         if (current === undefined) return "unchanged";
@@ -388,6 +425,14 @@ export class KeyState {
         if (typeof sum !== "bigint") return sum === "overflow" ? sum : "field_not_an_integer";
         if (!this.#putIfFits(new Map([[name, String(sum)]]), found)) return "too_large";
         this.#jsonFields.set(name, formatInteger(sum));
+        return this.#update("hash", EMPTY, timeToLive);
+      }
+      case "incrementFloatField": {
+        const { name, amount, timeToLive } = operation;
+        const sum = addFloat(found.get(name), amount);
+        if (typeof sum === "string") return sum === "not_finite" ? sum : "field_not_a_float";
+        if (!this.#putIfFits(new Map([[name, sum.text]]), found)) return "too_large";
+        this.#jsonFields.delete(name);
         return this.#update("hash", EMPTY, timeToLive);
       }
     }
@@ -500,6 +545,17 @@ function addInt64(value: Uint8Array | undefined, amount: string): bigint | "not_
   if (number === undefined) return "not_an_integer";
   const sum = number + BigInt(amount);
   return isInt64(sum) ? sum : "overflow";
+}
+
+/** A missing value counts as 0. */
+export function addFloat(
+  value: string | undefined,
+  amount: string,
+): { text: string } | "not_a_float" | "not_finite" {
+  const [a, b] = [parseLongDouble(value ?? "0"), parseLongDouble(amount)];
+  if (a === undefined || b === undefined) return "not_a_float";
+  const sum = formatSum(a, b);
+  return sum === undefined ? "not_finite" : { text: sum };
 }
 
 const MAX_INTEGER_BYTES = 20;
@@ -624,6 +680,17 @@ export const keyOperationCodec = oneOf(
       access: text<ScriptOperation["access"]>(16),
       user: elementText,
     }),
+    // These exist since protocol 6 (`forwardEndpoint`).
+    incrementFloat: struct({ kind: literal("incrementFloat"), type: literal("string"), amount: elementText }),
+    incrementFloatField: struct({
+      kind: literal("incrementFloatField"),
+      type: literal("hash"),
+      name: elementText,
+      amount: elementText,
+      timeToLive: timeToLiveCodec,
+    }),
+    readVersion: struct({ kind: literal("readVersion") }),
+    checkVersion: struct({ kind: literal("checkVersion"), version: valueCodec }),
   },
   ({ kind }) => kind,
 ) satisfies Pick<Codec<KeyOperation>, "read"> as Codec<KeyOperation>;

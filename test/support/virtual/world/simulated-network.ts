@@ -263,7 +263,7 @@ export class SimulatedNetwork {
   #sendDatagram(connection: Connection, { from, to, priority, payload, random }: Packet): void {
     // A forwarded request would be executed each time it arrives, so it is never duplicated, which TCP
     // guarantees too. A record may arrive twice because storing it is idempotent.
-    const isIdempotent = payload[0] !== KIND.forward;
+    const isIdempotent = payload[0] !== KIND.forward && payload[0] !== KIND["forward.6"];
     const isDuplicated = random.chance(this.#conditions.duplicateRate) && isIdempotent;
     const copies = random.chance(this.#conditions.lossRate) ? 0 : isDuplicated ? 2 : 1;
     if (copies !== 1) this.#hooks.disrupted("message lost or duplicated", [from, to]);
