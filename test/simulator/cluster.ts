@@ -99,7 +99,7 @@ export class Cluster {
   readonly hints = new HintChecker({
     host: (node) => this.host(node),
     hasLostData: (node) => this.#lastDataLossMs.has(node),
-    recentOwnerSets: (holder, rowKey) => this.#ringObserver.recentOwnerSets(holder, rowKey),
+    recentOwnerSets: (holder, rowKey) => this.ringObserver.recentOwnerSets(holder, rowKey),
     isPurgeable: (record) => this.expiry.isPurgeable(record),
     reportViolation: (kind, detail) => this.reportViolation(kind, detail),
   });
@@ -155,7 +155,7 @@ export class Cluster {
     host: (node) => this.host(node),
     hasLostData: (node) => this.#lastDataLossMs.has(node),
     ownerSetsFor: (deletingNode, rowKey) => [
-      ...this.#ringObserver.recentOwnerSets(deletingNode, rowKey).map((sets) => sets.flat()),
+      ...this.ringObserver.recentOwnerSets(deletingNode, rowKey).map((sets) => sets.flat()),
       ...this.#ownerSetsForRow(rowKey),
     ],
     reportViolation: (kind, detail) => this.reportViolation(kind, detail),
@@ -194,7 +194,7 @@ export class Cluster {
   readonly rounds = new RoundObserver();
   readonly #changeRoles = new ChangeRoleTracker();
   readonly #purgeDelayer = new PurgeDelayer(this);
-  readonly #ringObserver: RingObserver = new RingObserver(this);
+  readonly ringObserver: RingObserver = new RingObserver(this);
   readonly #ids: readonly NodeId[];
   readonly #destroyed = new Set<NodeId>();
   readonly #lastDisruptionMs = new Map<NodeId, number>();
@@ -523,6 +523,9 @@ export class Cluster {
       maxPipeDelayMs: scenario.maxPipeDelayMs,
       observer: { event: (event) => this.#onEvent(id, event) },
       createNode: (ports) => this.#createNode(ports),
+      onStarted: () => {
+        if (this.changesRing && !this.isDestroyed(id)) this.ringObserver.onInstalled(host);
+      },
       hooks: {
         onWrite: (row, replaced) => {
           if (this.isDestroyed(id)) return;
@@ -743,7 +746,7 @@ export class Cluster {
       this.marks.hit("ring learned from a peer");
     if (event.kind === "ring_installed" && this.changesRing) {
       this.hasChangedRing ||= compareRings(event, FIRST_RING_VERSION) > 0;
-      this.#ringObserver.onInstalled(this.host(id));
+      this.ringObserver.onInstalled(this.host(id));
     }
     const violation =
       event.kind === "ring_installed"

@@ -46,6 +46,8 @@ export interface HostDeps {
   readonly maxPipeDelayMs: number;
   readonly observer: Observer;
   readonly hooks: DatabaseHooks;
+  /** Called once `node` is set. The observer gets the events of a start before that, when it cannot inspect the node. */
+  readonly onStarted?: () => void;
   /** These three let unit tests (test/support/virtual/cluster-harness.ts) adapt the wiring. */
   readonly hash?: Hash;
   readonly wrapWriter?: (pipe: MessagePipe) => MessagePipe;
@@ -80,6 +82,7 @@ export class SimulatedHost {
 
   constructor(deps: HostDeps) {
     this.#deps = {
+      onStarted: () => undefined,
       hash: simulatedHash,
       wrapWriter: (pipe) => pipe,
       createNode: (ports) => new DynamoNode(ports),
@@ -153,6 +156,7 @@ export class SimulatedHost {
     this.#incarnation = incarnation;
     this.#node = node;
     this.#store = store;
+    this.#deps.onStarted();
   }
 
   /** Simulates the read-only mode of a node whose disk is nearly full. A restart resets it. */
