@@ -173,7 +173,9 @@ export class SqliteExpiryTable implements ExpiryTable {
   }
 
   gcCandidates(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
-    return this.#table.run(() => this.#listGcCandidates.all(after, before, limit), []).filter(isPosition);
+    return this.#table
+      .run(() => this.#listGcCandidates.all(after, before, limit), [])
+      .filter((position) => isPosition(position));
   }
 }
 
@@ -221,7 +223,7 @@ export class SqliteSupersededTable implements SupersededTable {
 
   pagesWith(name: Uint8Array, afterMs: number): Uint8Array[] {
     const pages = this.#table.run(() => this.#pagesWith.all(afterMs, name), []);
-    return pages.map(verifyCrc).filter((entries) => entries !== undefined);
+    return pages.map((page) => verifyCrc(page)).filter((entries) => entries !== undefined);
   }
 }
 
@@ -260,7 +262,7 @@ export class SqliteChangeLogTable implements ChangeLogTable {
 
   read(bucket: string, { after, through, limit }: OffsetRange): Uint8Array[] {
     const rows = this.#table.run(() => this.#read.all(bucket, after, through, limit), []);
-    return rows.map(verifyCrc).filter((bytes) => bytes !== undefined);
+    return rows.map((row) => verifyCrc(row)).filter((bytes) => bytes !== undefined);
   }
 
   write(bucket: string, offset: number, bytes: Uint8Array): void {

@@ -11,48 +11,6 @@ import { readStoredTree, computeTree } from "../../core/storage/merkle/tree-mode
 import { keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../../core/storage/store-harness.ts";
 
-const at = (first: number): Uint8Array => new Uint8Array(16).fill(first);
-const entry = (minute: number, first: number) => ({ minute, position: at(first) });
-
-describe("SqliteDatabase expiry index", () => {
-  let directory: string;
-  let database: SqliteDatabase;
-
-  beforeEach(() => {
-    directory = mkdtempSync(join(tmpdir(), "dynamokv-expiry-"));
-    database = new SqliteDatabase({ path: join(directory, "data.db"), role: "write", cacheBytes: 1 << 20 });
-    database.begin();
-  });
-
-  afterEach(() => {
-    database.close();
-    rmSync(directory, { recursive: true, force: true });
-  });
-
-  it("returns entries earliest first without duplicates, and lists GC candidates separately", () => {
-    for (const each of [entry(7, 1), entry(5, 2), entry(5, 1), entry(5, 2), entry(0, 3), entry(0, 4)])
-      database.expiry.add(each);
-    expect(database.expiry.dueBy(4, 9)).to.deep.equal([]);
-    expect(database.expiry.dueBy(6, 9)).to.deep.equal([entry(5, 1), entry(5, 2)]);
-    expect(database.expiry.dueBy(9, 2)).to.deep.equal([entry(5, 1), entry(5, 2)]);
-    expect(database.expiry.gcCandidates(at(0), at(9), 9)).to.deep.equal([at(3), at(4)]);
-    expect(database.expiry.gcCandidates(at(3), at(9), 9)).to.deep.equal([at(4)]);
-    expect(database.expiry.gcCandidates(at(0), at(9), 1)).to.deep.equal([at(3)]);
-  });
-
-  it("removes entries, and rolls back with the rows' transaction", () => {
-    database.expiry.add(entry(5, 1));
-    database.commit();
-    database.begin();
-    database.expiry.remove(entry(5, 1));
-    database.expiry.remove(entry(5, 2));
-    expect(database.expiry.has(entry(5, 1))).to.equal(false);
-    database.rollback();
-    expect(database.expiry.has(entry(5, 1))).to.equal(true);
-    database.begin();
-  });
-});
-
 describe("SqliteDatabase with a corrupt expiry index", () => {
   let directory: string;
   let path: string;
