@@ -31,8 +31,8 @@ async function bundleNode(): Promise<void> {
     entryPoints: ["dist/node/process.js"],
     outfile: BUNDLE,
     platform: "node",
-    // It finds its native library relative to its own files.
-    external: ["better-sqlite3"],
+    // They find their native libraries relative to their own files.
+    external: ["better-sqlite3", "koffi"],
     // CommonJS packages load Node.js's built-in modules with `require`.
     banner: { js: 'const require = process.getBuiltinModule("node:module").createRequire(import.meta.url);' },
     plugins: [keepModuleUrls],

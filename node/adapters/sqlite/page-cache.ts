@@ -1,12 +1,22 @@
 import { existsSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
+import { getSystemErrorMessage } from "node:util";
+import koffi from "koffi";
 import type { Log } from "../../../common/log.ts";
 import { abortAfterFailedSync } from "../sync.ts";
 import { storageFiles, StorageLock, walPath } from "./data-dir.ts";
 
-declare const WebAssembly: { Memory: new (size: { initial: number }) => object };
+/**
+ * Returns an error number, or 0. Node.js itself reaches this function only through WASI or `node:ffi`, which need
+ * gigabytes of address space or executable memory. It is bound at every start, so that a restart needs nothing that the
+ * first start did not. macOS lacks it.
+ */
+const fadvise: (descriptor: number, position: number, bytes: number, advice: number) => number =
+  process.platform === "linux"
+    ? koffi.load(null).func("int posix_fadvise(int, int64_t, int64_t, int)")
+    : () => 0;
 
-/** `POSIX_FADV_DONTNEED` in WASI's numbering. */
+/** `POSIX_FADV_DONTNEED` on x86-64 and arm64. */
 const DONT_NEED = 4;
 /** A multiple of the usual size of the kernel's largest folios, which it drops only whole. */
 const CHUNK_BYTES = 4 * 1024 * 1024;
@@ -36,7 +46,7 @@ export async function dropSuspectPages(dataDir: string, log: Log): Promise<void>
       await file.datasync().catch((error: unknown) => abortAfterFailedSync(path, error));
       // A database needs no such repair, because the next checkpoint overwrites its lost pages.
       if (logs.includes(path)) await rewriteUnreadablePages(path, file, log);
-      await dropPages(path, file.fd);
+      dropPages(path, file.fd);
     }
   } finally {
     lock.release();
@@ -52,7 +62,7 @@ async function rewriteUnreadablePages(path: string, file: FileHandle, log: Log):
   const { size } = await file.stat();
   for (let position = 0; position < size; position += CHUNK_BYTES) {
     const cached = await readUntilError(file, position);
-    await dropPages(path, file.fd, position, CHUNK_BYTES);
+    dropPages(path, file.fd, position, CHUNK_BYTES);
     const storedBytes = (await readUntilError(file, position)).length;
     if (storedBytes >= cached.length) continue;
     const offset = position + storedBytes;
@@ -78,21 +88,9 @@ async function readUntilError(file: FileHandle, position: number): Promise<Buffe
   }
 }
 
-/**
- * Node.js has `posix_fadvise` only as a function of WASI, which works without a WebAssembly program.
- *
- * @param bytes 0 means the rest of the file
- */
-async function dropPages(path: string, descriptor: number, position = 0, bytes = 0): Promise<void> {
-  const { WASI } = await import("node:wasi");
-  const wasi = new WASI({ version: "preview1", stdin: descriptor });
-  wasi.initialize({ exports: { memory: new WebAssembly.Memory({ initial: 0 }) } });
-  const advise = wasi.wasiImport["fd_advise"] as (
-    fd: number,
-    from: bigint,
-    bytes: bigint,
-    advice: number,
-  ) => number;
-  const errno = advise(0, BigInt(position), BigInt(bytes), DONT_NEED);
-  if (errno !== 0) throw new Error(`cannot drop ${path} from the page cache: WASI error ${errno}`);
+/** @param bytes 0 means the rest of the file */
+function dropPages(path: string, descriptor: number, position = 0, bytes = 0): void {
+  const errno = fadvise(descriptor, position, bytes, DONT_NEED);
+  if (errno !== 0)
+    throw new Error(`cannot drop ${path} from the page cache: ${getSystemErrorMessage(-errno)}`);
 }
