@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# lint.sh [python] [go] [java] [shell]: lints every file of these languages that Git does not ignore, by default of all
-# four. It goes on after a finding, and fails at the end. `make lint-languages` runs it.
+# lint.sh [python] [go] [java] [c] [shell]: lints every file of these languages that Git does not ignore, by default
+# of all five. It goes on after a finding, and fails at the end. `make lint-languages` runs it.
 #
 # Requires git, micromamba and `./install.sh clients`, and installs the linters into .local/lint.
 set -euo pipefail
@@ -8,6 +8,7 @@ cd "$(dirname "$0")/.."
 
 RUFF=0.17.9
 SHELLCHECK=0.11.0
+GCC=16.2.0
 # Go fetches this version if another one is installed.
 export GOTOOLCHAIN=go1.27.5
 
@@ -101,6 +102,18 @@ lint_java() {
   done
 }
 
+# Some warnings need the optimizer. -Wpedantic is left out, because it forbids the casts that dlsym requires.
+lint_c() {
+  local tool=$PWD/.local/lint/gcc-$GCC compiler=gcc file
+  if [ "$(gcc -dumpfullversion 2>/dev/null)" != $GCC ]; then
+    compiler=$tool/bin/gcc
+    [ -x "$compiler" ] || micromamba create -y -q -p "$tool" -c conda-forge "gcc==$GCC" >/dev/null
+  fi
+  while IFS= read -r file; do
+    check "gcc of $file" "$compiler" -std=c23 -O2 -Wall -Wextra -Werror -c -o /dev/null "$file"
+  done < <(list '\.c$')
+}
+
 is_shell_script() {
   local line shebang='^#!.*[/ ](ba|da)?sh( |$)'
   [[ $1 == *.sh || $1 == *.bash ]] || { [ -f "$1" ] && IFS= read -r -n 100 line <"$1" && [[ $line =~ $shebang ]]; }
@@ -116,14 +129,14 @@ lint_shell() {
   done <"$scratch/files"
 }
 
-[ $# -gt 0 ] || set -- python go java shell
+[ $# -gt 0 ] || set -- python go java c shell
 # To an empty repository every file is untracked, so this needs neither a history nor a clone.
 git --git-dir="$scratch/git" init --quiet
 git --git-dir="$scratch/git" --work-tree=. -c core.quotePath=false ls-files --others --exclude-standard >"$scratch/files"
 for language in "$@"; do
   case $language in
-    python | go | java | shell) echo "linting $language" && "lint_$language" ;;
-    *) echo "usage: tools/lint.sh [python] [go] [java] [shell]" >&2 && exit 2 ;;
+    python | go | java | c | shell) echo "linting $language" && "lint_$language" ;;
+    *) echo "usage: tools/lint.sh [python] [go] [java] [c] [shell]" >&2 && exit 2 ;;
   esac
 done
 for failure in "${failures[@]}"; do echo "FAILED: $failure"; done
