@@ -21,7 +21,7 @@ import { MAX_RECORD_BYTES } from "../../version/codec.ts";
  * transaction begins by applying all entries, after which the log starts again at the beginning of its file.
  *
  * A group is an MD5 checksum, a length and `logGroupCodec`. It starts at a new block, so that a torn write cannot
- * damage an acknowledged one.
+ * damage an acknowledged one. Zeros fill its last block, so that nothing of an earlier group stays there.
  */
 export const logGroupCodec = struct({
   at: commitPointCodec,
@@ -96,7 +96,7 @@ export class CommitLog {
       { at, entries: entries.map(({ incoming }) => incoming as LogGroup["entries"][0]) },
       this.#hash,
     );
-    const end = toNextBlock(this.#end + bytes.length);
+    const end = this.#end + bytes.length;
     this.#usedBytes = Math.max(this.#usedBytes, end);
     this.#file.writeAndSync(this.#end, bytes);
     this.#end = end;
@@ -136,15 +136,16 @@ function toNextBlock(offset: number): number {
 }
 
 function encodeGroup(group: LogGroup, hash: Digester): Uint8Array {
-  const writer = new ByteWriter(HEADER_BYTES + logGroupCodec.maxBytes(group));
-  logGroupCodec.write(writer.raw(EMPTY_HEADER), group);
-  const bytes = writer.finish();
-  new DataView(bytes.buffer, bytes.byteOffset).setUint32(16, bytes.length - HEADER_BYTES);
-  bytes.set(hash.md5(bytes.subarray(HEADER_BYTES)));
+  const writer = new ByteWriter(toNextBlock(HEADER_BYTES + logGroupCodec.maxBytes(group)));
+  logGroupCodec.write(writer.raw(ZEROS.subarray(0, HEADER_BYTES)), group);
+  const { length } = writer;
+  const bytes = writer.raw(ZEROS.subarray(0, toNextBlock(length) - length)).finish();
+  new DataView(bytes.buffer, bytes.byteOffset).setUint32(16, length - HEADER_BYTES);
+  bytes.set(hash.md5(bytes.subarray(HEADER_BYTES, length)));
   return bytes;
 }
 
-const EMPTY_HEADER = new Uint8Array(HEADER_BYTES);
+const ZEROS = new Uint8Array(LOG_BLOCK_BYTES);
 
 /**
  * Returns the consecutive commits at the start of a log file, and the offset of the block after them. They end at a

@@ -261,4 +261,14 @@ describe("the commit log", () => {
     await cluster.advance(61_000);
     expect(isInLogFile("a secret")).to.equal(false);
   });
+
+  for (const bytes of [2_000, 6_000])
+    it(`forgets a deleted value of ${bytes} bytes by the next sweep, also under steady small puts`, async () => {
+      const other = new KeyClient(cluster, "carts", "other");
+      const untilMs = cluster.nowMs + 61_000;
+      await put("a secret".repeat(bytes / 8));
+      await client.write({ text: undefined });
+      while (cluster.nowMs < untilMs) await put("small", {}, other);
+      expect(isInLogFile("a secret")).to.equal(false);
+    });
 });
