@@ -2,7 +2,7 @@ import type { NodeId } from "../node-id.ts";
 import type { GcCandidateRow, SurveyedKeys, TrackingMark } from "../version/gc.ts";
 import type { IdentityStore } from "./database.ts";
 import type { CacheableStore, MerkleStore, ReadError, RowDigest, StoreResult } from "./replica-store.ts";
-import type { BucketsQuery, PageQuery, PageRead, RangeQuery } from "./scan.ts";
+import type { LocalBucketsQuery, PageQuery, PageRead, RangeQuery } from "./scan.ts";
 
 /**
  * The operations on data.db and hints.db that several components share or that go through storage/cache.ts. A
@@ -170,8 +170,8 @@ export interface TombstoneGcStore {
 export interface PageStore {
   /** Reads committed rows of both databases. Calls run one at a time, and gets take priority. */
   readPage(query: PageQuery): Promise<PageRead>;
-  /** Reads committed rows of data.db, and takes turns with `readPage`. */
-  readBuckets(query: BucketsQuery): Promise<PageRead>;
+  /** Reads committed rows of both databases, and takes turns with `readPage`. */
+  readBuckets(query: LocalBucketsQuery): Promise<PageRead>;
   /** Reads committed items of both databases. A client is waiting, so calls run concurrently, like gets. */
   readRange(query: RangeQuery): Promise<PageRead>;
 }

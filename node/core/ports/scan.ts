@@ -74,8 +74,7 @@ export const rangeQueryCodec = struct({
 });
 export type RangeQuery = TypeOf<typeof rangeQueryCodec>;
 
-/** Selects the buckets that have a value on the owner. The result has one row for each, without a key. */
-export const bucketsQueryCodec = struct({
+const bucketsQueryFields = {
   // Those for which the coordinator counts this owner.
   partitions: list(varint, MAX_RANGES),
   // An index key (storage/bucket-index.ts), or empty.
@@ -83,8 +82,15 @@ export const bucketsQueryCodec = struct({
   // The coordinator's cluster time.
   nowMs: varint,
   maxRows: varint,
-});
+};
+
+/** Selects the buckets that have a value on the owner. The result has a row for each, without a key. */
+export const bucketsQueryCodec = struct(bucketsQueryFields);
 export type BucketsQuery = TypeOf<typeof bucketsQueryCodec>;
+
+/** What an owner's store gets, which does not know the ring. */
+export const localBucketsQueryCodec = struct({ ...bucketsQueryFields, partitionCount: varint });
+export type LocalBucketsQuery = TypeOf<typeof localBucketsQueryCodec>;
 
 export type ListQuery = PageQuery | RangeQuery | BucketsQuery;
 

@@ -17,7 +17,7 @@ const EMPTY = new Uint8Array(0);
 
 /**
  * Reads one page of the buckets that have a key or an item, as records without a key. It is the union of what the
- * members find in their bucket indexes, so a bucket can outlast its last key until every replica has the delete.
+ * members find in their bucket indexes and hints, so a bucket can outlast its last key until every replica has the delete.
  *
  * Invariant: the listing passes a bucket only if R owners of every partition have looked for it. If too few can, as
  * while an index is built, the listing starts again as a scan, and may then repeat buckets.
@@ -56,7 +56,7 @@ async function queryMembers(
   const lists: OwnerRead[] = [];
   const calls = [...owned].map(async ([node, partitions]) => {
     const query = { partitions, after, nowMs, maxRows };
-    const readLocally = () => deps.pages.readBuckets(query);
+    const readLocally = () => deps.pages.readBuckets({ ...query, partitionCount: responses.length });
     const read = await queryOwner(node, { endpoint: BUCKETS, query, readLocally, timeoutMs }, plan, deps);
     if (read.kind !== "read") return;
     lists.push(read);

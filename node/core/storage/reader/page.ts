@@ -1,9 +1,10 @@
-import { compareBytes, MalformedBytes } from "../../codec/bytes.ts";
+import { compareBytes, MalformedBytes, toLatin1, tryDecode } from "../../codec/bytes.ts";
 import type { Database, StoredRow } from "../../ports/database.ts";
 import { readError } from "../../ports/replica-store.ts";
 import type { Clock, Digester } from "../../ports/runtime.ts";
 import {
   type BucketsQuery,
+  type LocalBucketsQuery,
   matchesQuery,
   type PageContent,
   type PageQuery,
@@ -11,10 +12,10 @@ import {
   type PageRead,
   type PageRow,
 } from "../../ports/scan.ts";
-import { endOfShard } from "../../ring/ring.ts";
+import { endOfShard, partitionOf } from "../../ring/ring.ts";
 import { ROWS_PER_CHUNK, stepTimer } from "../../scheduling.ts";
 import { decodeRecord, encodeRecord } from "../../version/codec.ts";
-import { successorOf } from "../../version/item-name.ts";
+import { successorOf, toClientName } from "../../version/item-name.ts";
 import { visibleLifetimes } from "../../version/kind.ts";
 import type { KeyRecord } from "../../version/record.ts";
 import { BucketIndexReader, type Chunk, everyRowOf, indexKeyOf, NAMELESS } from "../bucket-index.ts";
@@ -187,12 +188,68 @@ export function projectRecord(
 }
 
 const bucketsUnknown = readError("the bucket index is incomplete, or a row has no readable name");
+const hintsUnknown = readError("the hints are too many to search for buckets, or one has no readable name");
 
 /**
- * Returns one row without a key for each bucket that may have a value on this node, in the order of the index. Fails if
- * it cannot tell the bucket of every row. It is bounded like `readLocalPage`, and its `through` is an index key.
+ * Returns a row without a key for each bucket that may have a value on this node. The coordinator sorts the rows, and
+ * drops repeats and those beyond its page. Fails if it cannot tell the bucket of every row. It is bounded like
+ * `readLocalPage`, and its `through` is an index key.
  */
-export function readLocalBuckets(query: BucketsQuery, data: Database, { hash, clock }: PageDeps): PageRead {
+export function readLocalBuckets(
+  query: LocalBucketsQuery,
+  { data, hints }: Tables,
+  deps: PageDeps,
+): PageRead {
+  // The hints are read first, because handoff may be moving one of them to data.db.
+  const hinted = findHintedBuckets(query, hints, deps);
+  if (hinted === undefined) return hintsUnknown;
+  const page = readIndexedBuckets(query, data, deps);
+  return page.kind === "failed" ? page : { ...page, rows: [...page.rows, ...hinted] };
+}
+
+/**
+ * Searches the hints of the partitions that this node owns, which are those that a listing of keys merges. Hints have no
+ * bucket index, so this returns undefined if one step is not enough, or if a name is unreadable.
+ */
+function findHintedBuckets(
+  query: LocalBucketsQuery,
+  hints: Database,
+  { hash, clock }: PageDeps,
+): PageRow[] | undefined {
+  const isOver = stepTimer(clock);
+  const owned = new Set(query.partitions);
+  const found = new Map<string, PageRow>();
+  for (let after = endOfShard(-1, 1); ;) {
+    const positions = hints.hintsWithRecords(after, successorOf(endOfShard(0, 1)), ROWS_PER_CHUNK);
+    if (positions.length === 0) break;
+    for (const position of positions) {
+      if (isOver()) return undefined;
+      const partition = partitionOf(position, query.partitionCount);
+      after = owned.has(partition) ? position : endOfShard(partition, query.partitionCount);
+      const hint = owned.has(partition) ? hints.read(position) : undefined;
+      if (hint === undefined || isHintMarker(hint) || !mayHaveValue(hint, query, hash)) continue;
+      const name = verifiedDigest(hint, hash) && tryDecode(() => toClientName(decodeRecordKey(hint.record)));
+      if (name === undefined) return undefined;
+      // The copy lets go of the record, which can be large.
+      const bucket = Uint8Array.from(name.bucket);
+      if (compareBytes(indexKeyOf(bucket), query.after) > 0)
+        found.set(toLatin1(indexKeyOf(bucket)), {
+          position,
+          digest: NO_DIGEST,
+          bucket,
+          key: EMPTY,
+          record: undefined,
+        });
+    }
+  }
+  // One extra row shows the coordinator that more follow.
+  return [...found.keys()]
+    .sort()
+    .slice(0, query.maxRows + 1)
+    .map((indexKey) => found.get(indexKey)!);
+}
+
+function readIndexedBuckets(query: BucketsQuery, data: Database, { hash, clock }: PageDeps): PageRead {
   const isOver = stepTimer(clock);
   const index = new BucketIndexReader(data.bucketIndex);
   if (!index.isComplete || hasNamelessRows(index, data, hash)) return bucketsUnknown;

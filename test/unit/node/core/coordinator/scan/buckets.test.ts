@@ -1,5 +1,7 @@
 import { expect } from "chai";
 import { decodeUtf8, encodeUtf8 } from "../../../../../../node/core/codec/bytes.ts";
+import type { CoordinatedWrite } from "../../../../../../node/core/ports/replica-store.ts";
+import { partitionOf, positionOf } from "../../../../../../node/core/ring/ring.ts";
 import { toStoredName } from "../../../../../../node/core/version/item-name.ts";
 import { type ClusterHarness, startCluster } from "../../../../../support/virtual/cluster-harness.ts";
 import { noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
@@ -71,6 +73,35 @@ describe("a listing of the buckets", () => {
       await cluster.settle();
       expect([await list(limit), scanCalls]).to.deep.equal([names, 0]);
     });
+
+  /** Stores a value on every owner, but only as a hint for a member that is down. */
+  async function storeAsHint(bucket: string, key: string, overrides: Partial<CoordinatedWrite> = {}) {
+    const name = toStoredName({ bucket: encodeUtf8(bucket), key: encodeUtf8(key), sort: sortOf(bucket) });
+    const { core, ports } = cluster.nodes[0]!;
+    const position = positionOf(name, ports.hash);
+    const { owners } = core.ring.preferenceList(partitionOf(position, 16));
+    for (const node of cluster.nodes.filter(({ id, isUp }) => isUp && owners.includes(id)))
+      await node.put(key, "hinted", { ...name, position, hintFor: [cluster.nodes[3]!.id], ...overrides });
+  }
+  const sortOf = (bucket: string) => (bucket === "hinted item" ? encodeUtf8("1") : undefined);
+
+  for (const limit of [1, 5, 100])
+    it(`includes the buckets whose only key or item the owners hold as a hint, in pages of ${limit}`, async () => {
+      const hinted = ["a", "b", "c", "bucket-x", "hinted item", "the last of all buckets"];
+      cluster.nodes[3]!.crash();
+      for (const bucket of hinted) await storeAsHint(bucket, "k");
+      for (let i = 0; i < 300; i++) await storeAsHint(names[1]!, `k${i}`);
+      await storeAsHint("deleted", "k", { tombstone: true, value: empty });
+      expect([await list(limit), scanCalls]).to.deep.equal([[...names, ...hinted].sort(), 0]);
+    });
+
+  it("fails rather than omit the bucket of a hint that no owner can read", async () => {
+    cluster.nodes[3]!.crash();
+    await storeAsHint("hinted", "k");
+    for (const node of cluster.nodes.filter(({ disk }) => disk.hints.rows.size > 0))
+      node.disk.hints.flipBit([...node.disk.hints.rows.keys()][0]!, cluster.random);
+    expect(await list(100)).to.equal("quorum_unreachable");
+  });
 
   it("continues as a scan once too few nodes have an index", async () => {
     const found = await list(3, () => {
