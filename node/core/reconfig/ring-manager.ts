@@ -8,7 +8,6 @@ import { type PartitionRoutes, type PlanningRing, computeRoutes } from "../ring/
 import {
   compareRings,
   describeRing,
-  isAdmitted,
   isForgotten,
   mayAcknowledgeUnlisted,
   type RingWithDigest,
@@ -86,7 +85,8 @@ export class RingManager implements PlanningRing {
   readonly votes: RingVotes;
   #routes: readonly PartitionRoutes[] = [];
   #isMember = false;
-  #isAdmitted = true;
+  /** The ring store with which the active ring lists this node. */
+  #listedStore: string | undefined;
   readonly #installedHandlers: ((ring: Ring) => void)[] = [];
 
   constructor(options: RingManagerOptions) {
@@ -168,14 +168,23 @@ export class RingManager implements PlanningRing {
 
   /** False if this node has a ring that does not list it with its ring store. */
   isAdmitted(): boolean {
-    return this.#isAdmitted;
+    const ringState = this.#stored.ringState;
+    return ringState.state !== "serving" || ringState.store === this.#listedStore;
+  }
+
+  /**
+   * Call this if the ring store may be an old copy, which lacks later votes. The node then abstains until it is admitted
+   * again. Resolves to false if that is not on disk yet, in which case the caller must retry.
+   */
+  replaceStore(): Promise<boolean> {
+    return this.#stored.replace();
   }
 
   mayAcknowledge(): boolean {
     const { self, isStoreLost } = this.#options;
     const ring = this.current();
-    if (isForgotten(ring, self)) return false;
-    if (this.#isAdmitted) return true;
+    if (isForgotten(ring, self) || this.#stored.isReplacing) return false;
+    if (this.isAdmitted()) return true;
     return ring !== undefined && mayAcknowledgeUnlisted(ring, self, (id) => isStoreLost(id, ring));
   }
 
@@ -306,7 +315,7 @@ export class RingManager implements PlanningRing {
     const { generation, epoch, members } = ringState.ring;
     this.#routes = computeRoutes(ringState.ring);
     this.#isMember = membershipStateOf(ringState.ring, self) !== "left";
-    this.#isAdmitted = isAdmitted(ringState.ring, self, ringState.store);
+    this.#listedStore = members.find(({ id }) => id === self)?.ringStore;
     observer.event({
       kind: "ring_installed",
       generation,

@@ -2,7 +2,7 @@ import * as Type from "typebox/type";
 import { parseDocument, randomIdSchema, taggedValidator, validator } from "../codec/schema.ts";
 import { coreError } from "../errors.ts";
 import { type NodeId, nodeName } from "../node-id.ts";
-import type { Digester, RingStore, Runtime } from "../ports/runtime.ts";
+import { type Digester, generateId, type RingStore, type Runtime } from "../ports/runtime.ts";
 import { RingInvalid, ringSchema, withDigest } from "../ring/document.ts";
 import { acceptanceSchema, ballotSchema, fromAcceptanceJson, toAcceptanceJson } from "./messages.ts";
 import {
@@ -99,6 +99,7 @@ export class StoredRing {
   #ringState: RingState = NOT_LOADED;
   #lastUpdate: Promise<unknown> = Promise.resolve();
   #waiting = 0;
+  #replacement: "none" | "pending" | "done" = "none";
 
   constructor(deps: StoredRingDeps) {
     this.#deps = deps;
@@ -106,6 +107,11 @@ export class StoredRing {
 
   get ringState(): RingState {
     return this.#ringState;
+  }
+
+  /** Whether `ringState` still has the ID of a store that must be replaced. */
+  get isReplacing(): boolean {
+    return this.#replacement === "pending";
   }
 
   /** Throws if the store is unreadable or invalid. */
@@ -125,12 +131,37 @@ export class StoredRing {
       return coreError("busy", message);
     }
     this.#waiting++;
-    const done = this.#lastUpdate.then(update);
+    const done = this.#lastUpdate.then<T | RingError>(() =>
+      this.isReplacing
+        ? this.#saveWithNewId().then<T | RingError>((failure) => failure ?? update())
+        : update(),
+    );
     this.#lastUpdate = done.then(
       () => this.#waiting--,
       () => this.#waiting--,
     );
     return done;
+  }
+
+  /**
+   * Gives the store a new ID, as if its file had been lost, but keeps its ring. This happens at most once in a process.
+   * Resolves to true once the new ID is on stable storage, and never rejects.
+   *
+   * Invariant: after the call, no further update starts under the old ID, and so no vote is cast under it.
+   */
+  async replace(): Promise<boolean> {
+    if (this.#replacement === "none") this.#replacement = "pending";
+    await this.serialize(() => Promise.resolve());
+    return !this.isReplacing;
+  }
+
+  async #saveWithNewId(): Promise<RingError | undefined> {
+    const [before, store] = [this.#ringState, generateId(this.#deps.random)];
+    const failure = await this.persist(
+      before.state === "serving" ? serving({ ...before.acceptor, store }) : { ...before, store },
+    );
+    if (failure === undefined) this.#replacement = "done";
+    return failure;
   }
 
   /**

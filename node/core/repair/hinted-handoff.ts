@@ -335,6 +335,8 @@ export interface HintDeliveryDeps extends Runtime {
   readonly store: HintStore;
   /** Stores a record locally, for when this node is itself an owner of an orphaned hint. Has a timeout. */
   readonly storeLocally: ReplicaStore["store"];
+  /** Whether this node's files may have deleted values (recovery/stale-data.ts). */
+  readonly isStale: () => boolean;
   readonly rpc: Rpc;
   readonly isReachable: (peer: NodeId) => boolean;
 }
@@ -434,6 +436,8 @@ export class HintDelivery {
     // reads a hint and is then evicted, and the members purge the key's tombstone without asking it. Sent under the new
     // ring, the hint would bring the value back.
     if (current === undefined || isEvicted(current, self)) return "failed";
+    // The stale-data gate covers only peers. In data.db, a stale hint would outlast the quarantine of hints.db.
+    if (this.#deps.isStale()) return "failed";
     if (recipient === self) return toSendStatus(await storeLocally({ position, record, hintFor: [] }));
     const options = {
       timeoutMs: HANDOFF.acknowledgeTimeoutMs * this.#deps.timeoutScale,

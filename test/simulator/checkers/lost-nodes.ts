@@ -240,7 +240,7 @@ export class LostNodeChecker {
     const cluster = this.#cluster;
     cluster.marks.hit("new generation");
     const hasLostVote = ({ id }: { id: NodeId }): boolean =>
-      cluster.isDestroyed(id) || cluster.rings.hadCauseToLoseStore(id);
+      cluster.isDestroyed(id) || cluster.rings.hadCauseToLoseStore(id) || cluster.claims.wasMisled(id);
     if (!bases.map(votersOf).some((voters) => 2 * voters.filter(hasLostVote).length >= voters.length))
       cluster.reportViolation(
         "needless_generation",

@@ -22,6 +22,11 @@ export class RingChecker {
     this.#nodesWithCause.add(node);
   }
 
+  /** Records that a fault has put back an older data.db, so the node must take its ring store for an older one too. */
+  onRolledBack(node: NodeId): void {
+    this.#nodesWithCause.add(node);
+  }
+
   /** Whether a fault explains why the node no longer has its ring store. */
   hadCauseToLoseStore(node: NodeId): boolean {
     return this.#nodesWithCause.has(node);

@@ -299,6 +299,7 @@ export class FaultExecutor {
       );
       if (file === host.disk.data) this.#cluster.exemptions.onLoss(host, image === emptyFile ? [] : changed);
       if (file === host.disk.hints) this.#cluster.rings.onHintsReplaced(host.id);
+      else if (image !== emptyFile) this.#cluster.rings.onRolledBack(host.id);
       file.restore(image);
     }
   }

@@ -92,6 +92,11 @@ export class DataDbIdentity {
     return this.#hints;
   }
 
+  /** Whether hints.db has reached a round of tombstone GC that data.db has not, as after a restore of data.db alone. */
+  get isBehindHints(): boolean {
+    return this.#identity.gcEpoch.reached < this.#hints.gcEpoch.reached;
+  }
+
   /** Returns the same object until the next commit. */
   get commitPoint(): CommitPoint {
     return this.#commitPoint;

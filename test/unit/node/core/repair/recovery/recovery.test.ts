@@ -5,7 +5,7 @@ import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.t
 import { NO_BALLOT } from "../../../../../../node/core/version/consensus.ts";
 import type { ClusterHarness, TestNode } from "../../../../../support/virtual/cluster-harness.ts";
 import { join, leave } from "../../reconfig/change-fixtures.ts";
-import { applyChange } from "../../reconfig/step-fixtures.ts";
+import { applyChange, mustApplyStep } from "../../reconfig/step-fixtures.ts";
 import { member, makeMembers, nodeId, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
 import { writeOf } from "../../../../../support/virtual/sample-writes.ts";
 import { markSynced, replicate, RING, startRecoveryCluster } from "./recovery-helpers.ts";
@@ -341,6 +341,10 @@ describe("Recovery", () => {
       x.disk.acknowledgments = old.file;
     });
     for (const peer of [y, z]) markSynced(x, peer.id);
+    // Until its new ring store is admitted, x would recover after every restart.
+    await cluster.install(
+      mustApplyStep(RING, { kind: "admit", node: x.id, ringStore: x.core.ring.ringStore()! }),
+    );
     await write();
     await x.restart();
     await cluster.heal();
