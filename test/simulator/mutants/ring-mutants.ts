@@ -143,4 +143,16 @@ export const RING_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "restored_ring_store_votes",
+    breaks: "a node that knows of its rollback still votes with a ring store that lacks its later promises",
+    script: "test/unit/node/core/repair/recovery/restored-files.test.ts",
+    edits: [
+      {
+        file: "node/core/repair/recovery/data-loss.ts",
+        search: "this.#isOlderCopy(points, loss)",
+        replace: "false",
+      },
+    ],
+  },
 ];

@@ -165,6 +165,12 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "stale_hint_stored_locally",
+    breaks: "a hint of a restored hints.db escapes the quarantine in its holder's data.db",
+    script: RESTORED_FILES,
+    edits: [{ file: "node/core/repair/hinted-handoff.ts", search: "this.#deps.isStale()", replace: "false" }],
+  },
+  {
     name: "actors_of_cells_pruned",
     breaks: "pruning removes actors that still have cells from a document's vector clock",
     needs: ["documents", "three_replicas"],
