@@ -66,6 +66,13 @@ export const AdminReplica = Type.Object(
       description: "The number of cells of the key's document, or 0 for a plain value.",
     }),
     tombstone: Type.Boolean({ description: "True if every sibling is a tombstone." }),
+    lastConditionalPut: Type.Optional(
+      Type.String({
+        description:
+          "When the latest conditional put of the key was made (ISO 8601). In a last-write-wins bucket, such a put keeps the " +
+          "`modified` of the value that it replaces.",
+      }),
+    ),
     hintFor: Type.Array(Type.String(), {
       description: "IDs of the owners that this replica is a hint for. Empty on an owner's own replica.",
     }),

@@ -52,6 +52,13 @@ export function logEndMs({ consensus }: KeyRecord): number {
   );
 }
 
+/** The cluster time of the key's latest committed conditional put, which its fencing token has in microseconds. */
+export function lastPutMs({ consensus }: KeyRecord): number | undefined {
+  if (consensus === undefined || consensus.proposal !== undefined) return undefined;
+  const token = tryDecode(() => headerCodec.read(new ByteReader(consensus.log)).lastToken);
+  return token ? Math.floor(token / 1_000) : undefined;
+}
+
 /**
  * Drops all requests from a log whose `logEndMs` is finite. Every replica gets the same bytes, and a merge prefers them
  * (`mergeConsensus`). It is safe at any time, because the log then refuses what it may have dropped.
