@@ -16,6 +16,8 @@ export interface ApiError {
   readonly error: string;
   /** 0 if there was no response. */
   readonly status: number;
+  /** The code in the node's response, if there was one. */
+  readonly code?: string;
   /** Whether a change may have been made despite the error. */
   readonly maybeApplied: boolean;
 }
@@ -51,7 +53,7 @@ export function fetchAccessAs(credentials: Credentials): Promise<RouteResponse<"
 export interface Write {
   readonly method: "PUT" | "POST" | "DELETE";
   readonly headers: Readonly<Record<string, string>>;
-  readonly body?: string;
+  readonly body?: string | Uint8Array<ArrayBuffer>;
 }
 
 /** Sends a write to the key-value API. Never rejects. */
@@ -67,7 +69,7 @@ export function randomId(): string {
 interface RequestOptions {
   readonly method: string;
   readonly headers?: Readonly<Record<string, string>>;
-  readonly body?: string;
+  readonly body?: string | Uint8Array<ArrayBuffer>;
   readonly timeoutMs?: number;
   /** Defaults to the session's. */
   readonly credentials?: Credentials;
@@ -84,8 +86,8 @@ async function request<T>(
     const body = (response.status === 204 ? {} : await response.json()) as T | ErrorBody;
     if (response.ok) return body as T;
     if (response.status === 401 && credentials !== undefined) endSession(credentials);
-    const { message, maybeApplied } = (body as ErrorBody).error;
-    return failure(message, response.status, maybeApplied === true);
+    const { message, code, maybeApplied } = (body as ErrorBody).error;
+    return { ...failure(message, response.status, maybeApplied === true), code };
   } catch (error) {
     const isTimeout = error instanceof DOMException && error.name === "TimeoutError";
     const cause = isTimeout ? `did not respond within ${timeoutMs / 1_000} s` : "is not responding";

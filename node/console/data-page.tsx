@@ -8,10 +8,13 @@ import { useListing } from "./listing.tsx";
 import { decodeName, joinName, type KeyName } from "./names.ts";
 import { mayWriteTo, type Permissions } from "./permissions.ts";
 import { route, showData } from "./route.tsx";
-import { useStore } from "./store.tsx";
+import { TabMap, useStore } from "./store.tsx";
 
 /** Every write to any bucket repeats a listing, so it follows other clients' writes only while no node has more keys than this. */
 const MAX_FOLLOWED_KEYS = 1_000;
+
+/** The prefix with which each bucket was last listed, by its percent-encoded name. */
+const prefixes = new TabMap<string>("dynamokv-prefixes");
 
 interface DataPageProps {
   readonly cluster: AdminCluster;
@@ -34,7 +37,10 @@ export function DataPage({ cluster, permissions }: DataPageProps) {
   const listed = useListing(keyCounts);
   useLayoutEffect(() => {
     setBucket(decodeName(openBucket ?? ""));
-    if (listed.bucket !== openBucket) listed.start(openBucket, "");
+    if (listed.bucket === openBucket) return;
+    const kept = prefixes.value.get(openBucket ?? "");
+    if (kept !== undefined) setPrefix(kept);
+    listed.start(openBucket, kept ?? "");
   }, [openBucket]);
 
   const detail = useRef<HTMLDivElement>(null);
@@ -47,6 +53,7 @@ export function DataPage({ cluster, permissions }: DataPageProps) {
   const list = (escaped: string, keyPrefix: string): void => {
     setBucket(decodeName(escaped));
     setPrefix(keyPrefix);
+    prefixes.set(escaped, keyPrefix || undefined);
     listed.start(escaped, keyPrefix);
     showData(escaped);
   };

@@ -1,4 +1,4 @@
-import { drafts, setDraft } from "./drafts.tsx";
+import { drafts } from "./drafts.tsx";
 import { decodeName } from "./names.ts";
 import { useStore } from "./store.tsx";
 import { useAction } from "./use-action.tsx";
@@ -30,7 +30,7 @@ export function DraftList({ except, showsText = false }: DraftListProps) {
             ) : (
               <a href={`#data/${name}`}>{title}</a>
             )}
-            <button type="button" onClick={action(() => setDraft(name, undefined))}>
+            <button type="button" onClick={action(() => drafts.set(name, undefined))}>
               Discard
             </button>
           </p>

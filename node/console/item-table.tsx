@@ -59,7 +59,7 @@ export function ItemTable({ collection, selected, revision, onSelect }: ItemTabl
           <tr>
             <th scope="col">Sort key</th>
             <th scope="col">Content type</th>
-            <th scope="col">Written</th>
+            <th scope="col">Timestamp</th>
           </tr>
         </thead>
         <tbody>

@@ -1,4 +1,5 @@
 import { Failure, GapWarning } from "./failure.tsx";
+import { moveAmongButtons } from "./focus.tsx";
 import type { Listing, ListingState } from "./listing.tsx";
 import { decodeName, type KeyName } from "./names.ts";
 import { formatTime } from "./values.ts";
@@ -47,13 +48,16 @@ interface KeyListProps {
   readonly onSelect: (name: KeyName) => void;
 }
 
+/** The list is a single stop for Tab, which would otherwise have to pass every key on its way to the value. */
 export function KeyList({ listing: { bucket, keys }, selected, onSelect }: KeyListProps) {
+  const tabStop = keys.find((key) => key === selected?.key) ?? keys[0];
   return (
-    <ul class="keys">
+    <ul class="keys" aria-label="Keys; use the arrow keys to move among them" onKeyDown={moveAmongButtons}>
       {keys.map((key) => (
         <li key={key}>
           <button
             type="button"
+            tabIndex={key === tabStop ? 0 : -1}
             aria-pressed={key === selected?.key}
             onClick={() => onSelect({ bucket, key })}
           >

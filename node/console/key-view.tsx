@@ -1,14 +1,16 @@
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type BucketKind, bucketKind } from "../../common/api/http.ts";
 import { apiGet } from "./api.tsx";
-import { drafts, setDraft } from "./drafts.tsx";
+import { drafts } from "./drafts.tsx";
 import { Failure } from "./failure.tsx";
+import { takeFocus } from "./focus.tsx";
 import { ItemTable } from "./item-table.tsx";
 import { KeyEditor } from "./key-editor.tsx";
-import { baseOf } from "./key-writes.tsx";
 import { apiPath, decodeName, isRequestable, joinName, type KeyName } from "./names.ts";
-import { fetchReplicas, type ReplicaSummary, ReplicaTable } from "./replica-table.tsx";
+import { fetchReplicas, lastWritten, type ReplicaSummary, ReplicaTable } from "./replica-table.tsx";
 import { showData } from "./route.tsx";
+import { useStore } from "./store.tsx";
+import { ValueCard } from "./value-card.tsx";
 import { diffLines, formatTime, formatValue, type StoredKey } from "./values.ts";
 
 const KINDS: Record<BucketKind, string> = {
@@ -29,9 +31,11 @@ export function KeyView({ name, mayWrite, onRead }: KeyViewProps) {
   const { bucket, key, sort } = name;
   const [revision, setRevision] = useState(0);
   const select = (item?: string): void => showData(joinName({ bucket, key, sort: item }));
+  const heading = useRef<HTMLHeadingElement>(null);
+  useLayoutEffect(() => heading.current!.focus({ preventScroll: true }), [sort]);
   return (
     <section class="key-view">
-      <h2>
+      <h2 tabIndex={-1} ref={heading}>
         <span class="bucket">{decodeName(bucket)} /</span>{" "}
         {sort === undefined ? (
           decodeName(key)
@@ -66,13 +70,19 @@ function Values({ name, mayWrite, onRead, onReread }: KeyViewProps & { readonly 
   const [stored, setStored] = useState<StoredKey & { readonly readAt: string }>();
   const [replicas, setReplicas] = useState<readonly ReplicaSummary[]>([]);
   const [error, setError] = useState("");
+  /** The result of the write that came before the latest read. */
+  const [notice, setNotice] = useState<string>();
+  const hasDraft = useStore(drafts).has(joinName(name));
+  useLayoutEffect(() => {
+    if (hasDraft) setNotice(undefined);
+  }, [hasDraft]);
   /** Counts reads, so that a late response is discarded. */
   const reads = useRef(0);
   const path = apiPath(name);
-  const load = async (): Promise<void> => {
+  const load = async (writeResult?: string): Promise<StoredKey | undefined> => {
     const read = ++reads.current;
     setError("");
-    const wasRefused = drafts.value.get(joinName(name))?.isRefused === true;
+    setNotice(undefined);
     // Fetch the replicas first, because the get triggers read repair.
     const replicasBeforeRead = await fetchReplicas(name);
     const result = await apiGet<StoredKey>(path);
@@ -80,18 +90,18 @@ function Values({ name, mayWrite, onRead, onReread }: KeyViewProps & { readonly 
     const isWritable =
       "error" in result && result.status === 503 && bucketKind(decodeName(name.bucket)) === "values";
     const shown = isWritable ? await apiGet<StoredKey>(`${path}?pr=0`) : result;
-    if (read !== reads.current) return;
+    if (read !== reads.current) return undefined;
+    setNotice(writeResult);
     setError("error" in result ? result.error : "");
     setReplicas(replicasBeforeRead);
     // After a write, the earlier values must not pass for the current ones.
     setStored("error" in shown ? undefined : { ...shown, readAt: new Date().toISOString() });
-    if ("error" in result) return;
+    if ("error" in result) return undefined;
     onRead(result.siblings.length > 0);
-    const draft = drafts.value.get(joinName(name));
-    if (draft !== undefined && wasRefused)
-      setDraft(joinName(name), { text: draft.text, contentType: draft.contentType, base: baseOf(result) });
+    return result;
   };
-  const reread = (): Promise<void> => load().then(onReread);
+  const reread = (writeResult?: string): Promise<StoredKey | undefined> =>
+    load(writeResult).finally(onReread);
   useEffect(() => {
     void load();
     return () => void reads.current++;
@@ -112,25 +122,17 @@ function Values({ name, mayWrite, onRead, onReread }: KeyViewProps & { readonly 
         </p>
       )}
       <div class="values">
-        {stored?.siblings.map((sibling, i) => {
-          const { details } = values[i]!;
-          return (
-            <article class="card" key={sibling.modified + sibling.value.slice(0, 64)}>
-              {values.length > 1 && <h3>Sibling {i + 1}</h3>}
-              <pre tabIndex={0}>
-                {segments[i]!.map(({ text, differs }, line) =>
-                  differs ? <mark key={line}>{text}</mark> : text,
-                )}
-              </pre>
-              <p class="note">
-                {details}
-                <br />
-                written {formatTime(sibling.modified)}
-                {sibling.expires !== undefined && `, expires ${formatTime(sibling.expires)}`}
-              </p>
-            </article>
-          );
-        })}
+        {stored?.siblings.map((sibling, i) => (
+          <ValueCard
+            key={sibling.modified + sibling.value.slice(0, 64)}
+            sibling={sibling}
+            title={values.length > 1 ? `Sibling ${i + 1}` : undefined}
+            segments={segments[i]!}
+            details={values[i]!.details}
+            written={lastWritten(sibling.modified, replicas)}
+            fileName={decodeName(name.sort ?? name.key)}
+          />
+        ))}
       </div>
       {stored !== undefined && error === "" && (
         <p class="choice">
@@ -138,6 +140,11 @@ function Values({ name, mayWrite, onRead, onReread }: KeyViewProps & { readonly 
           <button type="button" onClick={() => void reread()}>
             Refresh
           </button>
+        </p>
+      )}
+      {notice !== undefined && (
+        <p class="success" role="status" tabIndex={-1} ref={takeFocus}>
+          {notice}
         </p>
       )}
       {stored !== undefined && mayWrite && <KeyEditor key={stored.etag} {...{ name, stored, reread }} />}

@@ -2,6 +2,7 @@ import { render } from "preact";
 import { type ClusterState, isDenial, useClusterState } from "./cluster-state.tsx";
 import { DataPage } from "./data-page.tsx";
 import { drafts } from "./drafts.tsx";
+import { keepFocusWithin } from "./focus.tsx";
 import { HealthBanner } from "./health-banner.tsx";
 import { renderInlineCode } from "./inline-code.tsx";
 import { MetricsPage } from "./metrics-page.tsx";
@@ -121,4 +122,6 @@ function signOut(): void {
   window.location.reload();
 }
 
-render(<Console />, document.getElementById("console")!);
+const root = document.getElementById("console")!;
+keepFocusWithin(root);
+render(<Console />, root);

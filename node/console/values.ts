@@ -1,4 +1,4 @@
-import { NO_MAX_AGE } from "../../common/api/http.ts";
+import { indentJson, splitArray } from "./json-text.ts";
 
 /** Formatting, comparison and merging of values for the Data page. */
 
@@ -34,23 +34,43 @@ export interface SiblingJson {
   readonly renewableUntil?: string;
 }
 
-/**
- * Formats a value for display: JSON is indented, other text is unchanged, and binary data shows only its
- * size.
- */
-export function formatValue({ text, value, contentType }: SiblingJson): {
+/** A hex dump shows this many bytes, in rows of `DUMP_ROW_BYTES`. */
+const MAX_DUMP_BYTES = 96;
+const DUMP_ROW_BYTES = 8;
+
+/** Formats a value for display: JSON is indented, other text is unchanged, and binary data becomes a hex dump. */
+export function formatValue(sibling: SiblingJson): {
   readonly text: string;
   readonly details: string;
 } {
+  const { value, contentType } = sibling;
   const bytes = Math.floor((value.length * 3) / 4) - (value.endsWith("==") ? 2 : value.endsWith("=") ? 1 : 0);
   const details = `${contentType || "no content type"}, ${bytes} ${bytes === 1 ? "byte" : "bytes"}`;
-  if (text === undefined) return { text: "(not text)", details };
-  return { text: indentJson(text), details };
+  const text = editableText(sibling);
+  if (text !== undefined) return { text: indentJson(text), details };
+  const dump = hexDump(decodeBase64(value.slice(0, (MAX_DUMP_BYTES * 4) / 3)));
+  return { text: bytes > MAX_DUMP_BYTES ? `${dump}\n…` : dump, details };
 }
 
-/** The exact text of a value, or undefined if a text area would alter it: it is binary, or has carriage returns. */
+function hexDump(bytes: Uint8Array): string {
+  const rows = Array.from({ length: Math.ceil(bytes.length / DUMP_ROW_BYTES) }, (_, i) => {
+    const row = [...bytes.subarray(i * DUMP_ROW_BYTES, (i + 1) * DUMP_ROW_BYTES)];
+    const hex = row.map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
+    return `${hex.padEnd(3 * DUMP_ROW_BYTES)} ${String.fromCodePoint(...row).replaceAll(/[^ -~]/g, ".")}`;
+  });
+  return rows.join("\n");
+}
+
+export function decodeBase64(base64: string): Uint8Array<ArrayBuffer> {
+  return Uint8Array.from(atob(base64), (character) => character.codePointAt(0)!);
+}
+
+/**
+ * The exact text of a value, or undefined if it is binary. Binary formats, and UTF-16, can happen to be valid UTF-8, but
+ * then have control characters that text has no use for.
+ */
 export function editableText({ text }: SiblingJson): string | undefined {
-  return text?.includes("\r") === true ? undefined : text;
+  return text === undefined || /[^\t-\u{10ffff}]/u.test(text) ? undefined : text;
 }
 
 /**
@@ -61,7 +81,7 @@ export function suggestMergedValue(siblings: readonly SiblingJson[]): string | u
   if (new Set(siblings.map(({ contentType }) => contentType)).size !== 1) return undefined;
   const texts = siblings.toSorted((a, b) => a.modified.localeCompare(b.modified)).map(editableText);
   if (new Set(texts).size === 1) return texts[0];
-  const lists = texts.map((text = "") => splitItems(text, "["));
+  const lists = texts.map((text = "") => splitArray(text));
   if (!lists.every((list) => list !== undefined)) return undefined;
   // An item that one array repeats is kept as often as it occurs there.
   const union = new Map<string, string>();
@@ -73,20 +93,6 @@ export function suggestMergedValue(siblings: readonly SiblingJson[]): string | u
     }
   }
   return indentJson(`[${[...union.values()].join()}]`);
-}
-
-/**
- * The query of a put that preserves the expiry and the maximum age of the sibling that lives longest.
- * It is empty for a new key, which gets the bucket's defaults.
- */
-export function expiryQuery(siblings: readonly SiblingJson[]): string {
-  if (siblings.length === 0) return "";
-  const latestMs = (time: (sibling: SiblingJson) => string): number =>
-    Math.max(...siblings.map((sibling) => Date.parse(time(sibling))));
-  const untilMs = siblings.some(({ renewableUntil }) => renewableUntil !== undefined)
-    ? latestMs(({ expires = NO_MAX_AGE, renewableUntil }) => renewableUntil ?? expires)
-    : Date.parse(NO_MAX_AGE);
-  return `?expires_ms=${latestMs(({ expires = NO_MAX_AGE }) => expires)}&renewable_until_ms=${untilMs}`;
 }
 
 /** Highlighting more lines would make the page slow. */
@@ -106,63 +112,6 @@ export function diffLines(texts: readonly string[]): { text: string; differs: bo
 /** Strips the trailing comma, so that an array item matches whether or not it is the last one. */
 function normalizeLine(line: string): string {
   return line.replace(/,?\n$/, "");
-}
-
-/**
- * Tokenizes JSON so that it can be indented without being parsed. `JSON.parse` would round large numbers and
- * reorder fields, and the user would unknowingly write that back.
- */
-const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\[\s*\]|\{\s*\}|[[\]{},:]|[^\s[\]{},:"]+/g;
-/** Without a limit, the indentation would grow quadratically with the length of the text. */
-const MAX_INDENTS = 16;
-
-/** Indents JSON objects and arrays. Any other text is returned unchanged. */
-function indentJson(text: string): string {
-  let depth = 0;
-  const newline = (): string => `\n${"  ".repeat(Math.min(depth, MAX_INDENTS))}`;
-  const chunks = tokenize(text)?.map((token) => {
-    const step = depthChange(token);
-    depth += step;
-    if (step < 0) return newline() + token;
-    if (step > 0 || token === ",") return token + newline();
-    return token === ":" ? ": " : token;
-  });
-  return chunks?.join("") ?? text;
-}
-
-/** Returns the text of each field's value by its name, or undefined if this is not a JSON object. */
-export function splitObjectFields(text: string): Map<string, string> | undefined {
-  const fields = splitItems(text, "{")?.map((field): [string, string] => {
-    const { value: match } = field.matchAll(TOKEN).next();
-    return [JSON.parse(match![0]) as string, field.slice(match![0].length + 1)];
-  });
-  return fields && new Map(fields);
-}
-
-/** Returns the text of each item of a JSON array or object, or undefined if this does not begin with `bracket`. */
-function splitItems(text: string, bracket: "[" | "{"): string[] | undefined {
-  const tokens = tokenize(text);
-  if (tokens?.[0]?.startsWith(bracket) !== true) return undefined;
-  const items = [""];
-  let depth = 0;
-  for (const token of tokens.slice(1, -1)) {
-    depth += depthChange(token);
-    if (depth === 0 && token === ",") items.push("");
-    else items[items.length - 1] += token.replace(/^([[{])\s+/, "$1");
-  }
-  return items.filter((item) => item !== "");
-}
-
-function tokenize(text: string): string[] | undefined {
-  try {
-    return typeof JSON.parse(text) === "object" ? text.match(TOKEN)! : undefined;
-  } catch {
-    return undefined;
-  }
-}
-
-function depthChange(token: string): number {
-  return Number(token === "[" || token === "{") - Number(token === "]" || token === "}");
 }
 
 /** Formats an ISO 8601 time in the user's locale. */

@@ -1,11 +1,11 @@
 import { expect } from "chai";
-import { type Browser, chromium, type Page, type Route } from "playwright-core";
+import { type Browser, chromium, type Page } from "playwright-core";
 import { type LocalNode, localSecretFile } from "../../cli/local/layout.ts";
 import { readSecretKeys } from "../../cli/secrets.ts";
 import { DynamoClient } from "../../client/client.ts";
 import { CONSOLE_TOKEN_TTL_SECONDS, createConsoleToken, type Role } from "../../common/api/credentials.ts";
 import { SIBLINGS_TYPE } from "../../common/api/http.ts";
-import { enterDraft, openKey, openTab, press, signIn } from "../support/api/console-tab.ts";
+import { enterDraft, onFirstWrite, openKey, openTab, press, signIn } from "../support/api/console-tab.ts";
 import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { terminateNodes } from "../support/real/node-signals.ts";
 
@@ -106,7 +106,9 @@ describe("cluster: the web console loses no write and shows no wrong state", fun
         await tab.locator("pre", { hasText: "cart" }).waitFor();
         await press(tab, "Write");
         await tab.locator("pre", { hasText: "draft" }).waitFor();
-        expect(await read()).to.deep.equal([{ text: DRAFT, expires: changed[0]!.expires }]);
+        expect(await read()).to.deep.equal([
+          { text: '{"cart":"new","u":"draft"}', expires: changed[0]!.expires },
+        ]);
       });
 
       it("keeps the expiry of a renewal", async () => {
@@ -407,11 +409,4 @@ async function deleteShown(tab: Page): Promise<void> {
   await press(tab, "Delete…");
   await press(tab, "Confirm delete");
   await tab.getByText("currently has no value.").waitFor();
-}
-
-async function onFirstWrite(tab: Page, handle: (route: Route) => Promise<void>): Promise<void> {
-  let writes = 0;
-  await tab.route("**/v1/kv/**", (route) =>
-    route.request().method() !== "GET" && writes++ === 0 ? handle(route) : route.continue(),
-  );
 }

@@ -216,29 +216,26 @@ describe("cluster: the web console", function () {
     await tab.close();
   });
 
-  it("replaces a document and keeps its lifetime, unless it has changed since it was read", async () => {
+  it("edits a document and keeps its lifetime, and a field that was added since it was read", async () => {
     const client = connectToSurvivors();
     const cart = client.document("carts.doc", "ada");
-    const replace = async (): Promise<void> => {
-      await page.getByText("Edit document").click();
-      await page.getByLabel("New value").fill('{"tea":1}');
-      await page.getByRole("button", { name: "Write" }).click();
-    };
     await cart.put({ milk: 1 }, { ttlSeconds: 600, w: 3 });
     const { expires } = (await client.get("carts.doc", "ada")).current!;
     await openKey("carts.doc", "ada");
     await page.getByText("This bucket holds documents.").waitFor();
     await page.locator("pre", { hasText: "milk" }).waitFor();
     await cart.increment("bread");
-    await replace();
+    await page.getByText("Edit document").click();
+    await page.getByLabel("New value").fill('{"tea":1}');
+    await page.getByRole("button", { name: "Write" }).click();
     await page.getByText("the document has changed since it was read").waitFor();
-    await openKey("carts.doc", "ada");
+    await page.getByRole("button", { name: "Show the current value" }).click();
     await page.locator("pre", { hasText: "bread" }).waitFor();
-    await replace();
+    await page.getByRole("button", { name: "Write" }).click();
     await page.locator("pre", { hasText: "tea" }).waitFor();
     const replaced = (await client.get("carts.doc", "ada").finally(() => client.close())).current!;
     expect([replaced.json(), replaced.expires, replaced.renewableUntil]).to.deep.equal([
-      { tea: 1 },
+      { bread: 1, tea: 1 },
       expires,
       undefined,
     ]);

@@ -36,7 +36,7 @@ export async function serveFakeCluster(
   const app = express();
   // Run from source, `addConsole` would not find the bundle.
   app.use("/console", express.static(fileURLToPath(new URL("../../dist/node/console", import.meta.url))));
-  addConsole(app, 5_000);
+  addConsole(app, 5_000, () => ({ nowMs: Date.now(), lateAfterMs: 3_000 }));
   app.get("/admin/v1/cluster", (_request, response) => void response.json(responses.cluster));
   app.get("/admin/v1/status", ({ query }, response) => {
     response.json(responses.nodeStatus(findNodeIndex(responses.cluster, query["node"])));

@@ -1,5 +1,6 @@
 import { readFile } from "node:fs/promises";
 import type { Express } from "express";
+import { CONSOLE_TIME_PATH, type ConsoleTime } from "../../../common/api/console.ts";
 
 /**
  * Serves the web console (node/console), which release/bundle.ts bundles into one script and one style sheet.
@@ -26,6 +27,7 @@ const HEADERS = {
     "default-src 'none'",
     "script-src 'self'",
     "style-src 'self'",
+    "img-src data:",
     "connect-src 'self'",
     "base-uri 'none'",
     "form-action 'none'",
@@ -36,13 +38,16 @@ const HEADERS = {
 };
 
 /** `timeoutMs` is how long the page waits for a response from this node. */
-export function addConsole(app: Express, timeoutMs: number): void {
+export function addConsole(app: Express, timeoutMs: number, time: () => ConsoleTime): void {
   app.get("/", (request, response) => {
     if (request.accepts(["json", "html"]) === "html") response.redirect(PAGE_PATH);
     else response.json({ console: PAGE_PATH, status: "/admin/v1/cluster", metrics: "/metrics" });
   });
   app.get(PAGE_PATH, (_request, response) => {
     response.set(HEADERS).type("html").end(page(timeoutMs));
+  });
+  app.get(CONSOLE_TIME_PATH, (_request, response) => {
+    response.set("Cache-Control", "no-store").json(time());
   });
   for (const name of ["console.js", "console.css"])
     app.get(PAGE_PATH + name, async (_request, response) => {

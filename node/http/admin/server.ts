@@ -6,6 +6,7 @@ import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
 import { findRoute } from "../../../common/api/routes.ts";
 import type { Principal } from "../../core/auth/acl.ts";
 import { kindOf } from "../../core/version/kind.ts";
+import { MAX_CLOCK_SKEW_MS } from "../../core/version/lifetime.ts";
 import type { AuditLog } from "../../server/audit-log.ts";
 import type { Authenticator } from "../../server/authenticator.ts";
 import { type HostPort, Listener } from "../../server/listener.ts";
@@ -187,7 +188,10 @@ function createAdminApp(options: AdminServerOptions, auth: AdminAuth): Express {
   // Public resources have their own concurrency limit, so unauthenticated clients cannot lock out
   // administrators.
   app.use(["/console", "/openapi.json", METRICS_PATH], limitConcurrentReads());
-  addConsole(app, options.kv.requestTimeoutMs + CONSOLE_MARGIN_MS * options.timeoutScale);
+  addConsole(app, options.kv.requestTimeoutMs + CONSOLE_MARGIN_MS * options.timeoutScale, () => ({
+    nowMs: options.kv.nowMs(),
+    lateAfterMs: options.kv.requestTimeoutMs + MAX_CLOCK_SKEW_MS,
+  }));
   addOpenApi(app, adminDocument);
   addMetrics(app, metrics);
   const [clusterLimit, defaultLimit] = [

@@ -1,4 +1,4 @@
-import type { Browser, BrowserContextOptions, Page } from "playwright-core";
+import type { Browser, BrowserContextOptions, Page, Route } from "playwright-core";
 
 /** Steps that most tests of the console begin with. */
 
@@ -33,4 +33,12 @@ export async function signIn(tab: Page, user: string, password: string): Promise
   await tab.getByLabel("User").fill(user);
   await tab.getByLabel("Password").fill(password);
   await press(tab, "Sign in");
+}
+
+/** Intercepts the next write or delete of a key. */
+export async function onFirstWrite(tab: Page, handle: (route: Route) => Promise<void>): Promise<void> {
+  let writes = 0;
+  await tab.route("**/v1/kv/**", (route) =>
+    route.request().method() !== "GET" && writes++ === 0 ? handle(route) : route.continue(),
+  );
 }

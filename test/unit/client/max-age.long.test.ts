@@ -3,7 +3,8 @@ import path from "node:path";
 import { expect } from "chai";
 import type { DynamoClient } from "../../../client/client.ts";
 import { NO_MAX_AGE } from "../../../common/api/http.ts";
-import { expiryQuery, type SiblingJson } from "../../../node/console/values.ts";
+import { expiryQuery } from "../../../node/console/lifetime.ts";
+import type { SiblingJson } from "../../../node/console/values.ts";
 import { TestStores } from "../../support/clients/test-stores.ts";
 
 const MAX_AGE_S = 43_200;

@@ -1,6 +1,7 @@
 import { expect } from "chai";
 import * as fc from "fast-check";
-import { diffLines, expiryQuery, suggestMergedValue, formatValue } from "../../../../node/console/values.ts";
+import { expiryQuery } from "../../../../node/console/lifetime.ts";
+import { diffLines, suggestMergedValue, formatValue } from "../../../../node/console/values.ts";
 
 describe("console values", () => {
   const format = (text: string | undefined, contentType = ""): ReturnType<typeof formatValue> => {
@@ -8,14 +9,18 @@ describe("console values", () => {
     return formatValue({ value, ...(text !== undefined && { text }), contentType, modified: "" });
   };
 
-  it("indents JSON, leaves other text unchanged, and shows only the size of binary data", () => {
+  it("indents JSON, leaves other text unchanged, and dumps binary data", () => {
     expect(format('{"a":[1]}', "application/json")).to.deep.equal({
       text: '{\n  "a": [\n    1\n  ]\n}',
       details: "application/json, 9 bytes",
     });
     expect(format("<b>x</b>").text).to.equal("<b>x</b>");
     expect(format("{no json").text).to.equal("{no json");
-    expect(format(undefined)).to.deep.equal({ text: "(not text)", details: "no content type, 4 bytes" });
+    expect(format(undefined)).to.deep.equal({
+      text: "61 62 63 64              abcd",
+      details: "no content type, 4 bytes",
+    });
+    expect(format("a\0").text, "UTF-16").to.match(/^61 00 +a\.$/);
   });
 
   it("indents like JSON.stringify but preserves all digits and the field order", async () => {
@@ -58,7 +63,6 @@ describe("console values", () => {
       ['["milk"]', "bread"],
       ["old", undefined],
       [undefined],
-      ["a\r\nb"],
       [],
     ])
       expect(suggest(...texts), texts.join()).to.equal(undefined);
