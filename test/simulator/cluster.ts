@@ -206,6 +206,8 @@ export class Cluster {
   #requestsUntilMs = 0;
   /** Whether a change of the ring has really begun, in a seed that `changesRing`. */
   hasChangedRing = false;
+  /** The virtual time until which the ring has changed, or a disk may have refused writes. */
+  unsettledUntilMs = 0;
   #commitHandler: (host: SimulatedHost, durationMs: number) => void = () => undefined;
 
   constructor(scenario: Scenario, trace: Trace, marks: CoverageMarks) {
@@ -573,6 +575,7 @@ export class Cluster {
         },
         onCommitFailed: () => {
           marks.hit("commit failed");
+          this.unsettledUntilMs = loop.nowMs + READ_ONLY_MS;
           trace.line(loop.nowMs, `commit failed on ${id.slice(-2)}`);
         },
       },
@@ -746,6 +749,7 @@ export class Cluster {
       this.marks.hit("ring learned from a peer");
     if (event.kind === "ring_installed" && this.changesRing) {
       this.hasChangedRing ||= compareRings(event, FIRST_RING_VERSION) > 0;
+      if (this.hasChangedRing) this.unsettledUntilMs = Math.max(this.unsettledUntilMs, this.loop.nowMs);
       this.ringObserver.onInstalled(this.host(id));
     }
     const violation =
@@ -757,6 +761,9 @@ export class Cluster {
     if (violation !== undefined) this.reportViolation(violation.kind, violation.detail);
   }
 }
+
+/** How long a node may refuse writes after a failed commit without trying another. */
+const READ_ONLY_MS = 10_000;
 
 function ringOf({ node }: SimulatedHost): RingVersion {
   return node?.ring.current() ?? FIRST_RING_VERSION;

@@ -1,9 +1,18 @@
+import { isError } from "../errors.ts";
 import { type RecordView, viewRecord } from "../version/context.ts";
 import { kindOf } from "../version/kind.ts";
 import { emptyRecord } from "../version/record.ts";
-import type { RequestPlan } from "./quorum/plan.ts";
-import { isUnconfirmedMiss, noOwnerResponded, type ReadDeps, readMerged } from "./quorum/read.ts";
-import type { GetRequest, ReadResult } from "./types.ts";
+import { requestError, type RequestPlan } from "./quorum/plan.ts";
+import { explainFailures, isReportedError } from "./quorum/quorum-failure.ts";
+import {
+  isInRedisDatabase,
+  isUnconfirmedMiss,
+  type MergedRead,
+  noOwnerResponded,
+  readMerged,
+} from "./quorum/read.ts";
+import { writeBack, type WriteDeps } from "./quorum/write.ts";
+import type { GetRequest, ReadResult, RequestError } from "./types.ts";
 
 /**
  * Coordinates a get on this node (Dynamo §4.5). It queries R of the first N healthy nodes, one for the record
@@ -14,11 +23,13 @@ import type { GetRequest, ReadResult } from "./types.ts";
 export async function coordinateGet(
   request: GetRequest,
   plan: RequestPlan,
-  deps: ReadDeps,
+  deps: WriteDeps,
 ): Promise<ReadResult> {
   const read = await readMerged(request, plan, deps);
   if (read.kind === "failed") return read;
   const { found } = read;
+  const unsettled = needsWriteBack(request, read) ? await settle(found!.bytes, read.plan, deps) : undefined;
+  if (unsettled !== undefined) return unsettled;
   const view = (): RecordView => {
     const nowMs = deps.clusterTimeMs();
     return found?.view(plan, deps.hash, nowMs) ?? viewRecord(emptyRecord(request), plan, deps.hash, nowMs);
@@ -35,6 +46,47 @@ export async function coordinateGet(
     ownersResponded: read.ownersResponded,
     ownersTotal: read.plan.routes.read.owners.length,
   };
+}
+
+/**
+ * Whether a later read could miss what this one has found. Only a majority's read of a Redis database rules that out,
+ * by the write-back of Attiya, Bar-Noy and Dolev (1995).
+ * Example: a SET has so far been committed on A alone. A GET of A and B returns it, and the next, of B and C, would not.
+ */
+function needsWriteBack(
+  name: GetRequest,
+  { found, holders, plan }: Exclude<MergedRead, RequestError>,
+): boolean {
+  const { owners } = plan.routes.read;
+  if (found === undefined || 2 * plan.quorum.pr <= owners.length) return false;
+  const holding = holders.filter(({ node, hintFor }) => hintFor.length === 0 && owners.includes(node));
+  return holding.length < overlapWithReads(plan) && isInRedisDatabase(name);
+}
+
+/** The number of owners that every read with the same PR overlaps. */
+function overlapWithReads({ routes, quorum }: RequestPlan): number {
+  return routes.read.owners.length - quorum.pr + 1;
+}
+
+/** Writes the record back. Owners whose disks refuse it cause no error, because full disks must still serve reads. */
+async function settle(
+  record: Uint8Array,
+  plan: RequestPlan,
+  deps: WriteDeps,
+): Promise<RequestError | undefined> {
+  const w = overlapWithReads(plan);
+  const [quorum, options] = [
+    { ...plan.quorum, w, pw: w },
+    { ...plan.options, w, pw: w },
+  ];
+  const tracker = await writeBack(record, { ...plan, quorum, options }, deps);
+  if (isError(tracker)) return tracker;
+  if (tracker.reached || tracker.ownerFailures.some(isReportedError)) return undefined;
+  return requestError(
+    "quorum_unreachable",
+    "the key's owners differ, and too few of them stored its latest version in time. " +
+      explainFailures(tracker.ownerFailures),
+  );
 }
 
 /**

@@ -8,7 +8,7 @@ import { type KeyRecord, newestTimestamp, renewRecord } from "../version/record.
 import { requestError, formatOwnerCount, type RequestPlan } from "./quorum/plan.ts";
 import { explainFailures } from "./quorum/quorum-failure.ts";
 import { isOnWriteQuorum, isUnconfirmedMiss, noOwnerResponded, readMerged } from "./quorum/read.ts";
-import { checkReachable, storeAndReplicate, type WriteDeps } from "./quorum/write.ts";
+import { writeBack, type WriteDeps } from "./quorum/write.ts";
 import type { RenewResult, RequestError, RenewRequest } from "./types.ts";
 
 /**
@@ -68,11 +68,7 @@ export async function coordinateRenewal(
       isValue ? renewRecord(record, nowMs, untilMs) : renewDocument(record, nowMs, extended[0]!, deps),
     );
   });
-  const tracker = await deps.largeWrites.run(
-    renewed.length,
-    plan,
-    async () => checkReachable(plan, deps) ?? storeAndReplicate(renewed, plan, deps),
-  );
+  const tracker = await writeBack(renewed, plan, deps);
   if (isError(tracker)) return tracker;
   if (tracker.reached) return result;
   const { w, pw } = plan.quorum;

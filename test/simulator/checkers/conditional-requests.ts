@@ -19,6 +19,8 @@ export interface Rules {
   /** By how much a node may have lengthened a TTL, because it distrusted the clocks. */
   readonly ttlMarginMs: number;
   readonly rollbacks?: readonly Rollback[];
+  /** C10: whether a plain get with a majority as `pr` is linearizable too, as in a Redis database. */
+  readonly areGetsOrdered?: boolean;
   onTooLarge(): void;
 }
 
@@ -103,10 +105,11 @@ function toOperations(request: Request, texts: Map<string, string | undefined>, 
   const toOperation = ({ result, ...times }: Response): Operation => {
     const answer = toAnswer(result)!;
     const isPlain = command.kind === "majority get" || command.kind === "sloppy get";
+    const isOrdered = command.kind === "majority get" && rules.areGetsOrdered === true;
     return {
       ...times,
       label: `${label}: ${answer.reply}`,
-      kind: isPlain ? command.kind : answer.isChange ? "write" : "read",
+      kind: isOrdered ? "ordered get" : isPlain ? command.kind : answer.isChange ? "write" : "read",
       startMs,
       endMs: answer.isChange ? Math.min(times.endMs, settledAt(attempts)) : times.endMs,
       step: (value) => step(command, answer, value, times, rules),

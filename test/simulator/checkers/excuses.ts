@@ -6,6 +6,8 @@ export const EXCUSES = {
   "merged updates": "exception 4, concurrent updates merge",
   "forgotten removal": "exception 5, a removal is not remembered forever",
   "stale read": "a read and a write had no owner in common, and fallback nodes alone did not report a miss",
+  "unsettled read":
+    "a Redis GET showed an unacknowledged write while the ring changed or a disk refused writes",
   "failed write": "a write that failed has taken effect, and its node could not know that it would fail",
   "clock skew": "the nodes disagreed about the time",
   "shortened context": "a version vector was too long for a context",

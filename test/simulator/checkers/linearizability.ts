@@ -17,10 +17,11 @@ export interface Operation {
   /**
    * - "write", "read": an answered conditional request that did or did not change the value.
    * - "uncertain": a conditional request that took effect before its end, or never.
+   * - "ordered get": a plain get that must come after every request that was answered, as a Redis GET does.
    * - "majority get": a plain get, which must come after acknowledged writes, but may lag behind other requests.
    * - "sloppy get": a plain get that may return any earlier value.
    */
-  readonly kind: "write" | "read" | "uncertain" | "majority get" | "sloppy get";
+  readonly kind: "write" | "read" | "uncertain" | "ordered get" | "majority get" | "sloppy get";
   /** In virtual time. */
   readonly startMs: number;
   readonly endMs: number;
@@ -96,6 +97,8 @@ export function checkLinearizable(history: readonly Operation[]): Verdict {
 function mustPrecede(a: Operation, b: Operation): boolean {
   if (b.follows === a) return true;
   if (a.endMs >= b.startMs || b.kind === "sloppy get") return false;
+  // Only a conditional request settles a write that has failed, so that write may still follow a plain get.
+  if (b.kind === "ordered get") return a.kind !== "uncertain";
   return b.kind !== "majority get" || a.kind === "write";
 }
 

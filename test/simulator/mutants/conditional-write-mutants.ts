@@ -19,6 +19,14 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "redis_get_skips_write_back",
+    breaks: "a Redis GET returns a value that is on one owner, and the next GET returns the value before it",
+    needs: ["owner_races", "default_quorums"],
+    edits: [
+      { file: "node/core/coordinator/get.ts", search: "needsWriteBack(request, read)", replace: "false" },
+    ],
+  },
+  {
     name: "token_from_clock_alone",
     breaks: "a fencing token falls when the clocks are set back",
     needs: ["removal_races", "default_quorums"],

@@ -30,7 +30,13 @@ export const OUTAGE_MUTANTS: readonly Mutant[] = [
     name: "renewal_stored_without_quorum",
     breaks: "a node stores a renewal that it knows will fail",
     scenario,
-    edits: [{ file: RENEW, search: "checkReachable(plan, deps) ?? ", replace: "" }],
+    edits: [
+      {
+        file: "node/core/coordinator/quorum/write.ts",
+        search: "checkReachable(plan, deps) ?? ",
+        replace: "",
+      },
+    ],
   },
   {
     name: "get_trusts_fallback_misses",

@@ -4,7 +4,7 @@ import { mergeAllReplicas, rowKeyFor } from "../checkers/durable-records.ts";
 import { hasClockJumped } from "../checkers/expiry.ts";
 import type { Cluster } from "../cluster.ts";
 import { FaultExecutor } from "../faults/fault-executor.ts";
-import { CONDITIONAL_PREFIX } from "../workload/bucket.ts";
+import { CONDITIONAL_PREFIX, LWW_PREFIX } from "../workload/bucket.ts";
 import { checkRemoved, judgeLinearizable } from "../workload/conditional-clients.ts";
 import { type Answer, type Command, get, plainPut, put, remove } from "../workload/conditional-commands.ts";
 import { ConditionalHistory } from "../workload/conditional-history.ts";
@@ -35,6 +35,7 @@ export function checkOwnerRaces(cluster: Cluster): Promise<void> {
     voteAfterCorruption,
     repeatAfterPlainPut,
     eviction: lateAccept("eviction"),
+    redisGetsDuringCommit,
   });
 }
 
@@ -169,6 +170,19 @@ const repeatAfterPlainPut: Script = async (race, a, _, c) => {
   await race.history.repeat(a, race.history.requests[0]);
 };
 
+/** Only `a` has its commit. `b` reads it there and is slow to store it, and then `c` reads itself and `b`. */
+const redisGetsDuringCommit: Script = async (race, a, b, c) => {
+  const release = race.hold(a, [b, c], "replicate");
+  race.hold(b, [c], "read");
+  race.hold(c, [a], "read");
+  const first = race.create(a);
+  await race.sleep(STEP_MS);
+  race.faults.inject({ kind: "slow_disk", node: b.id, slowness: 200, durationMs: 500 });
+  for (const host of [b, c]) await race.send(host, get({ pr: race.cluster.majority }));
+  release();
+  await first;
+};
+
 /** Two owners leave after many rounds. Their successors have seen none of those ballots, and get a request twice. */
 const newOwners: Script = async (race, a, b, c) => {
   const { cluster, history } = race;
@@ -282,7 +296,7 @@ async function run(cluster: Cluster, scripts: Record<string, Script>): Promise<v
   await removeLimits(cluster);
   for (const [name, script] of Object.entries(scripts)) {
     await reconnect(cluster);
-    const race = new Race(cluster, `${CONDITIONAL_PREFIX}-${name}`);
+    const race = new Race(cluster, `${name.startsWith("redis") ? LWW_PREFIX : CONDITIONAL_PREFIX}-${name}`);
     const { history } = race;
     const [a, b, c, ...more] = cluster.preferenceList(history.key).owners.map((id) => cluster.host(id));
     if (c === undefined || more.length > 0 || cluster.violations.length > 0) return;

@@ -55,6 +55,7 @@ const WRITES = {
     (c) => commands.setIf(undefined, word(c), c.ttlMs),
     (c) => commands.setIf(c.lastToken, word(c), c.ttlMs),
     (c) => commands.getSet(word(c), c.ttlMs),
+    (c) => commands.set(word(c), c.ttlMs),
     (c) => commands.expire(c.ttlMs),
     (c) => commands.delIfEq(c.lastToken),
     () => commands.del(),
@@ -62,6 +63,7 @@ const WRITES = {
   ],
   counter: [
     ...Array.from({ length: 6 }, () => (c: Choice) => commands.incrBy(c.amount)),
+    (c) => commands.set(String(c.amount), c.ttlMs),
     (c) => commands.expire(c.ttlMs),
     () => commands.getDel(),
   ],
@@ -259,7 +261,7 @@ class ConditionalKey implements Workload {
 }
 
 export function judgeLinearizable(
-  { clocks, collectedMs, marks }: Cluster,
+  { clocks, collectedMs, marks, unsettledUntilMs }: Cluster,
   history: ConditionalHistory,
   forgeries?: readonly [Forgery, Answer][],
 ): void {
@@ -269,8 +271,12 @@ export function judgeLinearizable(
       const ttlMarginMs = allows("clock skew") ? clocks.maxTtlMarginMs : 0;
       const rollbacks = losses.flatMap(toRollbacks);
       const goneMs = [...(collectedMs.get(rowKeyFor(history.key)) ?? []), ...losses.map(({ atMs }) => atMs)];
+      const isUnsettled = requests.some(({ attempts }) =>
+        attempts.some(({ startMs }) => startMs <= unsettledUntilMs),
+      );
+      const areGetsOrdered = history.key.startsWith(LWW_PREFIX) && !(isUnsettled && allows("unsettled read"));
       return (
-        checkConditionalRequests(requests, { clocks, ttlMarginMs, rollbacks, onTooLarge }) ??
+        checkConditionalRequests(requests, { clocks, ttlMarginMs, rollbacks, areGetsOrdered, onTooLarge }) ??
         checkTokens(requests, goneMs)
       );
     },

@@ -183,6 +183,14 @@ export function toTagged({ siblings }: Pick<Exclude<ReadResult, RequestError>, "
   };
 }
 
+/** `SET` without a condition. */
+export function set(text: string, ttlMs: number): Command {
+  return redis(`SET ${text}`, toSet(text, ttlMs, "always"), isApplied, () => ({
+    reply: "true",
+    write: { text, ttlMs },
+  }));
+}
+
 /** `SET NX`, or `SET IFEQ` if a value is expected. */
 export function setIf(expected: string | undefined, text: string, ttlMs: number): Command {
   const operation = toSet(text, ttlMs, expected === undefined ? "ifAbsent" : "always", expected);

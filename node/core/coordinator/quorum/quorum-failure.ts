@@ -18,6 +18,11 @@ export const FAILURE_CAUSES = {
 
 const KNOWN_CAUSES: readonly string[] = Object.values(FAILURE_CAUSES);
 
+/** Whether the node has responded with an error of its own, such as a full disk. */
+export function isReportedError(cause: string | undefined): boolean {
+  return cause !== undefined && !KNOWN_CAUSES.includes(cause);
+}
+
 /** The cause for a node that has given none itself. */
 export function causeOfSilence(node: NodeId, { isHealthy }: Pick<CoordinatorDeps, "isHealthy">): string {
   return isHealthy(node) ? FAILURE_CAUSES.silent : FAILURE_CAUSES.unreachable;
@@ -35,7 +40,7 @@ export function explainFailures(
   const counts = new Map<string, number>();
   for (const cause of causes) if (cause !== undefined) counts.set(cause, (counts.get(cause) ?? 0) + 1);
   const failures = [...counts]
-    .map(([cause, count]) => `${count} ${KNOWN_CAUSES.includes(cause) ? cause : `reported "${cause}"`}`)
+    .map(([cause, count]) => `${count} ${isReportedError(cause) ? `reported "${cause}"` : cause}`)
     .join(", and ");
   const summary = failures === "" ? "" : `Of the ${whose}'s ${causes.length} ${group}, ${failures}. `;
   return `${summary}If this persists, run \`dynamokv doctor\`.`;

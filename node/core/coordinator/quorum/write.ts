@@ -44,6 +44,19 @@ export async function storeAndReplicate(
   }
 }
 
+/** Replicates a record that a read has produced. An error means that nothing was sent. */
+export function writeBack(
+  record: Uint8Array,
+  plan: RequestPlan,
+  deps: WriteDeps,
+): Promise<WriteQuorumTracker | RequestError> {
+  return deps.largeWrites.run(
+    record.length,
+    plan,
+    async () => checkReachable(plan, deps) ?? storeAndReplicate(record, plan, deps),
+  );
+}
+
 export function writeQuorumError(
   tracker: WriteQuorumTracker,
   { quorum: { w, pw } }: RequestPlan,
