@@ -82,7 +82,7 @@ const ROWS = {
     // Rails times out after one second.
     default: 800,
     scaled: true,
-    description: "timeout for each key of a Redis command; doubled for atomic commands",
+    description: "timeout for each key of a Redis command; doubled for writes and transactions",
   },
   redisScripts: {
     type: oneOf("boolean", ["true", "false"]),

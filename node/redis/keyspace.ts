@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
-import { DEFAULT_CONTENT_TYPE, MAX_KEY_BYTES } from "../../common/api/http.ts";
+import { MAX_KEY_BYTES } from "../../common/api/http.ts";
 import type { OperationOutcomes } from "../core/coordinator/conditional/conditional-request.ts";
 import {
   type ClientKeyOperation,
@@ -94,6 +94,9 @@ const EMPTY = new Uint8Array(0);
  *
  * Fallback nodes never count toward a quorum. Otherwise the minority side of a network partition could return
  * a session after its logout, or accept a login that the owners do not know about.
+ *
+ * Every write is a conditional request, even a plain SET, so that all writes of a key have one order
+ * (docs/contributing/decisions/0042-redis-writes.md).
  */
 export class Keyspace {
   readonly node: RedisBackend;
@@ -164,24 +167,10 @@ export class Keyspace {
     return siblings[0];
   }
 
-  /** Replaces whatever is stored. Without a `timeToLive`, the database's default applies. */
-  async write(
-    key: Uint8Array,
-    value: Uint8Array,
-    timeToLive: RequestedTimeToLive | undefined,
-  ): Promise<void> {
-    this.checkWrite(key, value);
-    const deadlineMs = performance.now() + this.node.keyTimeoutMs;
-    const content = { value, contentType: DEFAULT_CONTENT_TYPE, timeToLive };
-    await this.#execute(
-      { op: "put", ...content, ...OVERWRITE, ...this.#fields(key, deadlineMs) },
-      value.length,
-    );
-  }
-
-  /** Deletes a key that a scan returned. It sends no context, so that it also covers what was written since. */
+  /** Deletes a key that a scan returned, along with whatever was written to it since. */
   async remove(key: Uint8Array, timeoutMs: number): Promise<void> {
-    await this.#execute({ op: "delete", ...OVERWRITE, ...this.#fields(key, performance.now() + timeoutMs) });
+    const fields = this.#fields(key, performance.now() + timeoutMs);
+    await this.#execute({ op: "conditional", operations: [{ kind: "delete" }], ...fields });
   }
 
   /** Writes `content`, or deletes the key if it is undefined. Returns false if the precondition does not hold. */

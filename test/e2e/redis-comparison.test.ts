@@ -162,7 +162,7 @@ describe("the Redis listener replies as a real Redis server does", () => {
 
   // Redis is the control, which shows that the model is right.
   for (const [name, pool] of Object.entries(pools))
-    it(`concurrent atomic commands and transactions on one key are linearizable in ${name}`, async () => {
+    it(`concurrent commands and transactions on one key are linearizable in ${name}`, async () => {
       const random = SeededRandom.fromSeed(PROPERTY_SEED);
       for (let round = 0; round < scaled(60); round++) {
         const scripts = pool.map(() =>

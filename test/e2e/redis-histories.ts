@@ -164,7 +164,7 @@ interface ModelCommand {
   readonly apply: (state: State) => readonly [reply: number | string | null, next: State];
 }
 
-/** Returns one atomic command, or the commands of a transaction. */
+/** Returns one command, or the commands of a transaction. */
 export function randomAtomicCommands(random: SeededRandom, key: string): readonly ModelCommand[] {
   const value = 100 * random.below(1_000);
   const deadlineMs = ABSOLUTE_FROM_MS + random.below(1_000);
@@ -184,6 +184,7 @@ export function randomAtomicCommands(random: SeededRandom, key: string): readonl
   const writes = [
     increment,
     increment,
+    command(`SET ${key} ${value}`, () => ["OK", persistent]),
     command(`DEL ${key}`, (state) => [state ? 1 : 0, undefined]),
     command(`GETDEL ${key}`, (state) => [state?.value ?? null, undefined]),
     command(`GETSET ${key} ${value}`, (state) => [state?.value ?? null, persistent]),
@@ -204,10 +205,11 @@ export function randomAtomicCommands(random: SeededRandom, key: string): readonl
     expire("GT", (oldMs) => deadlineMs > oldMs),
     expire("LT", (oldMs) => deadlineMs < oldMs),
   ];
-  if (random.unit() < 0.7) return [random.pick(writes)];
+  const get = command(`GET ${key}`, (state) => [state?.value ?? null, state]);
+  if (random.unit() < 0.7) return [random.pick([...writes, get, get])];
   return [
-    command(`GET ${key}`, (state) => [state?.value ?? null, state]),
-    random.pick([...writes, command(`SET ${key} ${value}`, () => ["OK", persistent])]),
+    get,
+    random.pick(writes),
     random.pick(writes),
     command(`PEXPIRETIME ${key}`, (state) => [
       !state ? -2 : state.deadlineMs < Infinity ? state.deadlineMs : -1,

@@ -112,7 +112,7 @@ describe("conditional requests on five nodes, under pauses, kills, cut links, a 
   const historiesOf = (kind: string): Operation[][] =>
     Object.entries(histories).flatMap(([key, history]) => (key.startsWith(kind) ? [history] : []));
 
-  it("are linearizable for locks and counters, with and without scripts, and compare-and-set registers", () => {
+  it("are linearizable for locks and counters, with and without scripts, plain SETs among them, and compare-and-set registers", () => {
     for (const kind of KEY_KINDS) {
       const operations = historiesOf(kind).flat();
       const writes = operations.filter((each) => each.kind !== "get" && each.result !== "false");

@@ -29,6 +29,25 @@ describe("Redis clients", () => {
       await client.close();
     });
 
+  // Each rival finds the key missing, or the SET's value. Only in the second case may it change the result.
+  for (const [rival, afterSet] of [
+    [["INCR"], "101"],
+    [["SETNX", "1"], "100"],
+    [["HSET", "field", "1"], "100"],
+  ] as const)
+    it(`keep a SET of a new key beside a simultaneous ${rival[0]} through another node`, async () => {
+      const [first, second] = [connect(portOf(1), { db: 5 }), connect(portOf(2), { db: 5 })];
+      const [name, ...args] = rival;
+      for (let i = 0; i < 40; i++) {
+        const key = `race ${name} ${i}`;
+        const [set, reply] = await Promise.all([
+          first.set(key, 100),
+          second.call(name, key, ...args).catch(String),
+        ]);
+        expect([set, await first.get(key)]).to.deep.equal(["OK", reply === 1 ? "100" : afterSet]);
+      }
+    });
+
   it("share hashes, sets and counters with HTTP clients as JSON, and can store any bytes", async () => {
     const client = connect(portOf(1), { db: 7 });
     const url = (key: string): string => `http://${harness.nodes(2)[1]!.client}/v1/kv/redis.7/${key}`;

@@ -102,7 +102,7 @@ function readElementsStep(
   names: readonly string[] | undefined,
   reply: Step["reply"],
 ): Step {
-  return { key, operation: { kind: "readElements", type, names }, reply, isPlain: true };
+  return { key, operation: { kind: "readElements", type, names }, reply };
 }
 
 /** Decodes each value once, because a command can name a large field many times. */

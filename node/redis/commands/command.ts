@@ -49,8 +49,6 @@ export interface Step {
   readonly reply: (outcome: Outcome, nowMs: number) => Reply;
   /** The reply contains the old value or depends on it, so a retry after an unknown result is unsafe. */
   readonly isNonIdempotent?: boolean;
-  /** A read, or a put that ignores the old value. Outside a transaction, any owner can coordinate it. */
-  readonly isPlain?: boolean;
   /** The reply is a copy of part of a string, and so counts toward the same limit as elements. */
   readonly copiesValue?: boolean;
   /** Set for a script whose source has yet to be looked up. */
@@ -61,7 +59,7 @@ export interface Step {
 
 /** A step that only reads. With a `type`, it fails if the key has another. */
 export function readStep(key: Buffer, reply: Step["reply"], type?: KeyType): Step {
-  return { key, operation: { kind: "read", type }, reply, isPlain: true };
+  return { key, operation: { kind: "read", type }, reply };
 }
 
 export const oldValue: Step["reply"] = ({ before }) => before?.value ?? null;

@@ -143,8 +143,7 @@ function put(value: Buffer, options: Partial<Put> = {}): Put {
 
 /** Replies OK, or nil if the condition does not hold. */
 function putStep(key: Buffer, operation: Put): Step {
-  const isPlain = operation.condition === "always" && !operation.keepsExpiry;
-  return { key, operation, reply: okIfApplied, isPlain };
+  return { key, operation, reply: okIfApplied };
 }
 
 function returningOldValue(key: Buffer, operation: ClientKeyOperation): Step {

@@ -13,6 +13,7 @@ import { openRedis } from "../../support/api/redis-client.ts";
 /** The empty string stands for an absent key. ../porcupine/main.go defines what each kind does. */
 type Request =
   | { readonly kind: "get" | "delete" | "increment" }
+  | { readonly kind: "set"; readonly value: string }
   | { readonly kind: "swap"; readonly expected: string; readonly value: string; readonly leaseMs?: number };
 
 export type Operation = Request & {
@@ -33,7 +34,7 @@ export function checkHistories(histories: Histories): Record<string, "Ok" | "Ill
 
 /**
  * A lock is released with DELIFEQ, and a plain lock with DEL. A scripted key gets the `SCRIPTS` instead of
- * most commands. Registers use HTTP, and the others Redis.
+ * most commands. A mixed key gets plain SETs beside INCR, SET NX and DEL. Registers use HTTP, and the others Redis.
  */
 export const KEY_KINDS = [
   "lock",
@@ -41,6 +42,7 @@ export const KEY_KINDS = [
   "scriptedlock",
   "counter",
   "scriptedcounter",
+  "mixed",
   "register",
 ] as const;
 type KeyKind = (typeof KEY_KINDS)[number];
@@ -66,6 +68,13 @@ const MAX_ATTEMPTS = 8;
 /** Each unknown outcome can double the checker's search, so after this many the clients move to a new key. */
 const MAX_UNKNOWN = 6;
 
+interface Options {
+  readonly kinds?: readonly KeyKind[];
+  readonly maxThinkMs?: number;
+  /** Whether a GET is sent without MULTI, which is linearizable only while the ring stays the same. */
+  readonly hasPlainGets?: boolean;
+}
+
 export class ConditionalClients {
   readonly histories: Histories = {};
   /** Replies that no fault explains. */
@@ -73,18 +82,23 @@ export class ConditionalClients {
   /** The number of operations with a known outcome. */
   completed = 0;
   readonly #cluster: FaultCluster;
+  readonly #options: Required<Options>;
   readonly #redis = new Map<FaultNode, Redis>();
   #running: Promise<void>[] = [];
   #isStopped = false;
 
-  constructor(cluster: FaultCluster) {
+  constructor(
+    cluster: FaultCluster,
+    { kinds = KEY_KINDS, maxThinkMs = MAX_THINK_MS, hasPlainGets = false }: Options = {},
+  ) {
     this.#cluster = cluster;
+    this.#options = { kinds, maxThinkMs, hasPlainGets };
   }
 
   start(): void {
     for (const node of this.#cluster.nodes)
       this.#redis.set(node, openRedis(`redis://${node.redis}`, { commandTimeout: CLIENT_TIMEOUT_MS }));
-    this.#running = KEY_KINDS.flatMap((kind) =>
+    this.#running = this.#options.kinds.flatMap((kind) =>
       Array.from({ length: KEYS_PER_KIND * CLIENTS_PER_KEY }, (_, i) => this.#run(kind, i % KEYS_PER_KIND)),
     );
   }
@@ -101,7 +115,7 @@ export class ConditionalClients {
       return read !== undefined && (read.value === "" || (await this.#swapRegister(key, read, "")));
     }
     if ((await this.#command(key, { kind: "get" }, ["GET", key])) === undefined) return false;
-    if (key.includes("counter"))
+    if (!key.includes("lock"))
       return (await this.#command(key, { kind: "delete" }, ["DEL", key])) !== undefined;
     return (await this.#acquire(key, randomUUID())) === "true";
   }
@@ -111,15 +125,30 @@ export class ConditionalClients {
   }
 
   async #run(kind: KeyKind, slot: number): Promise<void> {
-    for (let generation = 0; !this.#isStopped; await think()) {
+    for (let generation = 0; !this.#isStopped; await think(this.#options.maxThinkMs)) {
       const key = `${kind}-${slot}-${generation}`;
       const unknown = (this.histories[key] ??= []).filter(({ result }) => result === null);
       if (unknown.length >= MAX_UNKNOWN) generation += 1;
       else if (kind === "register") await this.#useRegister(key);
+      else if (kind === "mixed") await this.#useMixed(key);
       else if (randomInt(5) === 0) await this.#command(key, { kind: "get" }, ["GET", key]);
       else if (kind.endsWith("counter")) await this.#command(key, { kind: "increment" }, ["INCR", key]);
       else await this.#useLock(key, kind);
     }
+  }
+
+  async #useMixed(key: string): Promise<void> {
+    const value = String(1_000 * randomInt(1e9));
+    const commands: [Request, ...string[]][] = [
+      [{ kind: "get" }, "GET", key],
+      [{ kind: "get" }, "GET", key],
+      [{ kind: "set", value }, "SET", key, value],
+      [{ kind: "swap", expected: "", value }, "SET", key, value, "NX"],
+      [{ kind: "increment" }, "INCR", key],
+      [{ kind: "delete" }, "DEL", key],
+    ];
+    const [request, ...command] = commands[randomInt(commands.length)]!;
+    await this.#command(key, request, command);
   }
 
   async #useLock(key: string, kind: KeyKind): Promise<void> {
@@ -147,7 +176,9 @@ export class ConditionalClients {
     try {
       // Only inside a transaction is a GET a conditional request.
       const [error, reply] =
-        name === "GET" ? (await client.multi().get(key).exec())![0]! : [null, await client.call(name!, args)];
+        name === "GET" && !this.#options.hasPlainGets
+          ? (await client.multi().get(key).exec())![0]!
+          : [null, await client.call(name!, args)];
       if (error !== null) throw error;
       const isValue = request.kind === "get" || request.kind === "increment";
       const result = isValue ? String((reply as string | number | null) ?? "") : String(Boolean(reply));
@@ -234,6 +265,6 @@ export class ConditionalClients {
   }
 }
 
-function think(): Promise<void> {
-  return pause(randomInt(MAX_THINK_MS));
+function think(maxMs = MAX_THINK_MS): Promise<void> {
+  return pause(randomInt(maxMs));
 }

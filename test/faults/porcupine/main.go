@@ -45,6 +45,8 @@ func (op operation) apply(current state) (state, string) {
 		return current, current.value
 	case "delete":
 		return lasting(""), strconv.FormatBool(current.value != "")
+	case "set":
+		return lasting(op.Value), "true"
 	case "increment":
 		count, _ := strconv.Atoi(current.value)
 		return lasting(strconv.Itoa(count + 1)), strconv.Itoa(count + 1)

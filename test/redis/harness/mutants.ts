@@ -4,6 +4,7 @@
  */
 import { readFileSync } from "node:fs";
 import { registerHooks } from "node:module";
+import type { PutRequest } from "../../../node/core/coordinator/types.ts";
 import type * as OperationsModule from "../../../node/core/requests/operations.ts";
 import type * as KeyspaceModule from "../../../node/redis/keyspace.ts";
 import type * as RespModule from "../../../node/redis/resp.ts";
@@ -15,7 +16,7 @@ registerHooks({
 
 const compiled = (name: string): Promise<unknown> =>
   import(new URL(`../../../dist/node/${name}.js`, import.meta.url).href);
-const { Keyspace } = (await compiled("redis/keyspace")) as typeof KeyspaceModule;
+const { BUCKETS, Keyspace } = (await compiled("redis/keyspace")) as typeof KeyspaceModule;
 const { RedisError } = (await compiled("redis/resp")) as typeof RespModule;
 const { operationOf } = (await compiled("core/requests/operations")) as typeof OperationsModule;
 type Keyspace = KeyspaceModule.Keyspace;
@@ -34,10 +35,22 @@ Object.defineProperty(operationOf({ op: "put" } as OperationsModule.Request), "n
   get: () => !isActive("fallbacks count for quorum"),
 });
 
-const { read, write } = Keyspace.prototype;
-Keyspace.prototype.write = function (...args) {
-  return write.apply(withFallbacks(this), args);
-};
+/** Writes to database 0 without a consensus round. */
+async function putPlainly(
+  { node, user }: Keyspace,
+  key: Uint8Array,
+  content: Pick<PutRequest, "value" | "timeToLive">,
+): Promise<void> {
+  const options = { r: undefined, w: undefined, ...node.ownerQuorums(), timeoutMs: node.keyTimeoutMs };
+  const request = { bucket: BUCKETS[0]!, key, requestId: "", attempt: 1, context: undefined, options };
+  const result = await node.executor.execute(
+    { op: "put", ...request, ...content, contentType: "application/octet-stream" },
+    { principal: { name: user, hasPermission: () => true }, bytes: 0 },
+  );
+  if (result.kind === "failed") throw new RedisError("LOADING", result.message);
+}
+
+const { read } = Keyspace.prototype;
 Keyspace.prototype.read = function (...args) {
   return read.apply(withFallbacks(this), args).catch((error: Error) => {
     throw isActive("ERR instead of LOADING") ? new RedisError("ERR", error.message) : error;
@@ -47,10 +60,12 @@ Keyspace.prototype.read = function (...args) {
 const { apply } = Keyspace.prototype;
 Keyspace.prototype.apply = async function (key, operations, isNonIdempotent) {
   const [first] = operations;
-  if (first?.kind !== "expire" || !isActive("EXPIRE is a plain put"))
+  const isPlainSet = first?.kind === "put" && isActive("fallbacks count for quorum");
+  if (!isPlainSet && (first?.kind !== "expire" || !isActive("EXPIRE is a plain put")))
     return apply.call(this, key, operations, isNonIdempotent);
-  const value = await this.read(key);
-  if (value !== undefined) await this.write(key, value.value, first.timeToLive);
+  const value = isPlainSet ? first.value : (await this.read(key))?.value;
+  if (value !== undefined)
+    await putPlainly(withFallbacks(this), key, { value, timeToLive: first.timeToLive });
   const outcome = {
     isApplied: value !== undefined,
     error: undefined,

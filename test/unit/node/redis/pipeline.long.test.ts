@@ -128,7 +128,7 @@ describe("pipelined Redis commands", () => {
     clock.skip(1_100);
     open();
     await until("both have finished", () => harness.observed.length === 2);
-    expect(harness.http.service.puts).to.have.length(0);
+    expect(harness.conditionalWrites).to.be.empty;
   });
 
   it("report UNCERTAIN only if a retry of their batch would be unsafe", async () => {

@@ -51,7 +51,7 @@ describe("RedisServer", () => {
       let open = (): void => undefined;
       harness.http.service.gate = new Promise((resolve) => (open = resolve));
       client.send(...commands.slice(0, 2));
-      await until("a put has started", () => harness.http.service.puts.length > 0);
+      await until("a put has started", () => harness.conditionalWrites.length > 0);
       const stopped = harness.server.stop(600_000);
       const last = encodeCommand(["SET", "last", Buffer.alloc(40_000, "v")]);
       client.socket.write(last.subarray(0, 30_000));
@@ -155,15 +155,7 @@ describe("RedisServer", () => {
     expect(harness.conditionalWrites).to.deep.equal(pairs.map(() => "put expire"));
   });
 
-  it("keeps a SET with a TTL on the direct path when an EXPIRE follows", async () => {
-    await start();
-    const client = await harness.connect();
-    client.send(["SET", "session", "v", "EX", "60"], ["EXPIRE", "session", "60"]);
-    await expectText(client, "+OK\r\n:1\r\n");
-    expect(harness.conditionalWrites).to.deep.equal(["expire"]);
-  });
-
-  it("keeps plain reads and writes on the direct path, except in a transaction", async () => {
+  it("batches the writes between two reads, which need no consensus outside a transaction", async () => {
     await start();
     const client = await harness.connect();
     client.send(
@@ -185,7 +177,7 @@ describe("RedisServer", () => {
     );
     await until("all have replies", () => client.text.endsWith("*1\r\n+OK\r\n"));
     expect(client.text).to.match(/^\+OK\r\n\$1\r\n1\r\n:2\r\n:1\r\n:1\r\n\+OK\r\n/);
-    expect(harness.conditionalWrites).to.deep.equal(["increment delete increment", "read", "put"]);
+    expect(harness.conditionalWrites).to.deep.equal(["put", "increment delete increment put read", "put"]);
   });
 
   it("lets only a user who may read compare a value", async () => {
@@ -270,7 +262,7 @@ describe("RedisServer", () => {
       await until("the connection is closed", () => client.isClosed);
     }
     expect(harness.observed.filter((each) => each === "rejected not_redis")).to.have.length(4);
-    expect(harness.http.service.puts).to.have.length(0);
+    expect(harness.conditionalWrites).to.be.empty;
   });
 
   it("closes an unused connection only if clients must authenticate", async () => {
@@ -317,10 +309,13 @@ describe("RedisServer", () => {
     client.send(["SET", "k", "v"]);
     await expectText(client, "+OK\r\n");
     const { service } = harness.http;
-    const { delete: remove } = service;
-    service.delete = async (request) => {
-      await service.put({ ...service.puts[0]!, requestId: "ahead", timestampMs: harness.http.nowMs + 500 });
-      return remove(request);
+    const { conditional } = service;
+    service.conditional = async (request) => {
+      const content = { value: Buffer.from("ahead"), contentType: "", timestampMs: harness.http.nowMs + 500 };
+      expect(await service.put({ ...request, ...content, attempt: 1, context: undefined })).to.include({
+        kind: "written",
+      });
+      return conditional(request);
     };
     client.send(["FLUSHDB"], ["EXISTS", "k"]);
     await expectText(client, "+OK\r\n+OK\r\n:0\r\n");
@@ -347,7 +342,7 @@ describe("RedisServer", () => {
     client.send(["MULTI"], ...Array.from({ length: 17 }, () => ["SET", "a", value]), ["EXEC"]);
     await until("the reply to EXEC", () => client.text.includes("EXECABORT"));
     expect(client.text).to.include("-TOOLARGE MULTI exceeds the limit");
-    expect(harness.http.service.puts).to.have.length(0);
+    expect(harness.conditionalWrites).to.be.empty;
   });
 
   it("bounds the copies of a hash that one transaction reads", async () => {
@@ -384,7 +379,7 @@ describe("RedisServer", () => {
       const client = await harness.connect();
       client.send(["MSET", ...times(1_200, String), "", "v"]);
       await expectText(client, "-TOOLARGE key length must be from 1 to 1024 bytes\r\n");
-      expect(harness.http.service.puts).to.have.length(0);
+      expect(harness.conditionalWrites).to.be.empty;
     });
 
     it("encodes a long reply like a short one", async () => {
