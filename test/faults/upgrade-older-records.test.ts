@@ -1,6 +1,6 @@
 import { UpgradedCluster } from "./harness/upgrade-load.ts";
 
-/** This commit announces the same protocol as 2d22a09a, but has other records, and destroys those it cannot decode. */
+/** This commit has records in an early format, and destroys those it cannot decode. */
 describe("faults: an upgrade from commit 8c75cd7e, during which calls may fail", function () {
   this.timeout(900_000);
   let upgrade: UpgradedCluster;

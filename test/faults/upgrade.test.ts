@@ -1,41 +1,31 @@
-import { hash } from "node:crypto";
-import { once } from "node:events";
-import { readdirSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { DynamoClient } from "../../client/client.ts";
-import { openRedis } from "../support/api/redis-client.ts";
-import type { FaultNode } from "../support/real/fault-node.ts";
-import { until } from "../support/until.ts";
+import type { HealthIssue } from "../../common/api/cluster.ts";
+import { cli } from "../support/clients/run-cli.ts";
+import { PREVIOUS_COMMIT } from "./harness/earlier-version.ts";
 import { UpgradedCluster, WRITERS } from "./harness/upgrade-load.ts";
 
 /** Ring changes and tombstone collection do not run here; test/architecture/formats.test.ts checks their messages. */
-describe("faults: a rolling upgrade from commit 2d22a09a", function () {
+describe("faults: a rolling upgrade from the previous version", function () {
   this.timeout(900_000);
   this.bail(true);
   let upgrade: UpgradedCluster;
-  before(() => (upgrade = new UpgradedCluster("2d22a09a", { mayFail: false })).start());
+  before(() => (upgrade = new UpgradedCluster(PREVIOUS_COMMIT, { mayFail: false })).start());
   after(() => upgrade.remove());
 
   let uses = 0;
-  /** Scans, watches and Redis commands have peer messages of their own. */
-  async function useOtherFeatures(node: FaultNode, reader: DynamoClient): Promise<void> {
+  /** Listings and watches have peer messages of their own. */
+  async function useOtherFeatures(reader: DynamoClient, writer: DynamoClient): Promise<void> {
     const keys = [];
     for await (const key of reader.keys("plain")) keys.push(key);
     expect(keys).to.have.length(WRITERS);
-    // A node of 2d22a09a lacks this route, and a new one must do without such peers.
-    const buckets = await fetch(`http://${node.client}/v1/buckets`, { headers: { connection: "close" } });
-    if (buckets.status !== 404)
-      expect(((await buckets.json()) as { buckets?: string[] }).buckets).to.include("plain");
 
-    const redis = openRedis(`redis://${node.redis}`);
-    await once(redis, "ready");
-    expect(await redis.incr("counter").finally(() => redis.disconnect())).to.equal(++uses);
-
-    const value = String(uses);
+    const value = String(++uses);
     const watch = reader.watch("watched", "key");
     const current = (await watch.next()).value!;
-    const [change] = await Promise.all([watch.next(), upgrade.client.put(current, value)]);
+    const [change] = await Promise.all([watch.next(), writer.put(current, value)]);
     await watch.return();
     expect(change.value?.text()).to.equal(value);
   }
@@ -46,30 +36,60 @@ describe("faults: a rolling upgrade from commit 2d22a09a", function () {
     expect(lines.filter((line) => line.includes('"peer_message_rejected"')).join("\n")).to.equal("");
   }
 
-  it("upgrades one node at a time, with no failed call and no lost write", async () => {
+  async function reportsVersionSkew(): Promise<boolean> {
+    const { out } = await cli(["doctor", "--output", "json", ...upgrade.cluster.connectionFlags]);
+    return (JSON.parse(out) as { issues: HealthIssue[] }).issues.some(({ code }) => code === "version_skew");
+  }
+
+  it("upgrades one node at a time, with no failed call and no lost write, and reports version_skew meanwhile", async () => {
     const { nodes } = upgrade.cluster;
     for (const node of nodes) {
       await upgrade.upgradeUnderLoad([node]).finally(expectNoRejectedMessages);
       await upgrade.verify();
-      for (const [i, reader] of upgrade.readers.entries()) await useOtherFeatures(nodes[i]!, reader);
+      for (const reader of upgrade.readers) await useOtherFeatures(reader, upgrade.client);
+      await useOtherFeatures(upgrade.earlierClient!, upgrade.earlierClient!);
+      for (const { client } of nodes) {
+        const response = await fetch(`http://${client}/v1/buckets`, { headers: { connection: "close" } });
+        expect(await response.json())
+          .to.have.property("buckets")
+          .that.includes("plain");
+      }
       expectNoRejectedMessages();
+      expect(await reportsVersionSkew(), `after ${node.name}`).to.equal(node !== nodes.at(-1));
     }
   });
 
-  it("leaves a data directory that the earlier version refuses without changing it", async () => {
-    const node = upgrade.cluster.nodes[0]!;
-    const checksums = (): string[] =>
-      readdirSync(node.dataDir).map(
-        (name) => `${name} ${hash("sha256", readFileSync(path.join(node.dataDir, name)))}`,
-      );
-    await node.terminate("SIGTERM");
-    const before = checksums();
-    node.program = upgrade.earlierMain;
-    node.spawn();
-    await until(() => !node.isRunning);
-    expect(readFileSync(node.logFile, "utf8")).to.match(
-      /data\.db has format version \d+.* run that release or a later one/,
-    );
-    expect(checksums()).to.deep.equal(before);
+  it("serves the previous version's CLI", async () => {
+    const { connectionFlags, directory } = upgrade.cluster;
+    const run = (...args: string[]): Promise<string> =>
+      upgrade.earlier.command([...args, ...connectionFlags]);
+    const [exported, backups] = [path.join(directory, "export.jsonl"), path.join(directory, "backups")];
+    const read = async (): Promise<string | undefined> => (await upgrade.client.get("cli", "key")).text();
+
+    await run("put", "cli", "key", "hello");
+    const [value, status] = await Promise.all([
+      run("get", "cli", "key"),
+      run("status"),
+      run("doctor"),
+      run("export", exported, "--bucket", "cli"),
+      run("backup", "create", "--to", backups),
+    ]);
+    expect(value.trim()).to.equal("hello");
+    expect(status).to.include("All keys are available");
+    for (const bringBack of [
+      ["import", exported],
+      ["restore", "--from", backups, "--bucket", "cli"],
+    ]) {
+      await run("delete", "cli", "key");
+      expect(await read()).to.equal(undefined);
+      await run(...bringBack, "--missing");
+      expect(await read(), bringBack[0]).to.equal("hello");
+    }
+  });
+
+  it("lets a node go back to the previous version, which has the same schema", async () => {
+    await upgrade.upgradeUnderLoad([upgrade.cluster.nodes[0]!], upgrade.earlier.nodeMain);
+    await upgrade.verify();
+    expectNoRejectedMessages();
   });
 });

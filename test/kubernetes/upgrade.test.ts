@@ -18,6 +18,7 @@ import { LoadPod } from "./workload/pods.ts";
 
 const CHART = projectFile("charts/dynamokv");
 const previousChart = (): string => requireEnv("DYNAMOKV_TEST_CHART_PREVIOUS");
+const outdatedChart = (): string => requireEnv("DYNAMOKV_TEST_CHART_OUTDATED");
 const previousImage = (): string => requireEnv("DYNAMOKV_TEST_IMAGE_PREVIOUS");
 
 describe("kubernetes: upgrading the operator and the nodes", function () {
@@ -28,7 +29,7 @@ describe("kubernetes: upgrading the operator and the nodes", function () {
   const inNode = async (...args: string[]): Promise<string> =>
     (await namespace.kubectl(["exec", "demo-0", "--", "dynamokv", ...args])).trim();
 
-  /** The pods share one host, as the previous operator allowed, and their volumes keep them there. */
+  /** The pods share one host, because the others are cordoned, and their volumes keep them there. */
   beforeEach(async () => {
     await uninstallOperator();
     await Promise.all([
@@ -119,12 +120,12 @@ describe("kubernetes: upgrading the chart", function () {
     ];
   }
 
-  function installPrevious(...options: string[]): Promise<string> {
+  function install(chart: string, ...options: string[]): Promise<string> {
     return helm([
       "upgrade",
       "--install",
       "dynamokv",
-      previousChart(),
+      chart,
       ...release,
       "--take-ownership",
       "--reset-values",
@@ -175,7 +176,7 @@ describe("kubernetes: upgrading the chart", function () {
   });
 
   it("works with --atomic, which replaces a CRD that the operator reports as outdated", async () => {
-    await installPrevious();
+    await install(outdatedChart());
     const message = await until("the CRD is reported", 90_000, async () => {
       const { status } = await namespace.cluster("demo");
       return status?.conditions?.find(({ type, reason }) => type === "Reconciled" && reason === "CRDOutdated")
@@ -188,14 +189,14 @@ describe("kubernetes: upgrading the chart", function () {
 
   for (const option of ["--reuse-values", "--reset-then-reuse-values"]) {
     it(`works with ${option}, which keeps a release confined to its namespace`, async () => {
-      await installPrevious("--set", `watchNamespaces={${namespace.name}}`);
+      await install(previousChart(), "--set", `watchNamespaces={${namespace.name}}`);
       await upgrade(option);
       await expectUpgraded(namespace.name);
     });
   }
 
   it("refuses a leftover scope, until it is replaced with watchNamespaces", async () => {
-    await installPrevious("--set", "scope=namespace");
+    await install(outdatedChart(), "--set", "scope=namespace");
     for (const option of ["--reuse-values", "--reset-then-reuse-values"])
       expect(await upgrade(option).catch(String)).to.match(/specifications of the schema.*scope/s);
     await upgrade("--reset-values", "--set", `watchNamespaces={${namespace.name}}`);
@@ -203,7 +204,7 @@ describe("kubernetes: upgrading the chart", function () {
   });
 
   it("works without options", async () => {
-    await installPrevious();
+    await install(previousChart());
     await upgrade();
     await expectUpgraded("");
   });

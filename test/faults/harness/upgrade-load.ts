@@ -1,11 +1,11 @@
-import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 import { expect } from "chai";
 import { DynamoClient, DynamoError, type Entry } from "../../../client/client.ts";
 import { waitForConvergence } from "../../support/real/convergence.ts";
 import { FaultCluster } from "../../support/real/fault-cluster.ts";
 import { type FaultNode, NODE_MAIN } from "../../support/real/fault-node.ts";
+import { EarlierVersion } from "./earlier-version.ts";
+import { RedisLoad } from "./upgrade-redis-load.ts";
 
 export const WRITERS = 4;
 /** Each writer completes this many rounds before nodes stop, while they are down, and after they have started. */
@@ -104,30 +104,31 @@ class Writer {
 export class UpgradedCluster {
   /** Four nodes, so that requests are forwarded and hints are stored between the two versions. */
   readonly cluster = new FaultCluster({ members: 4, unjoined: 0, partitions: 16 });
-  /** The entry point of the earlier commit. */
-  readonly earlierMain: string;
+  readonly earlier: EarlierVersion;
   /** Fails over to another node, as an application's client does. */
   readonly client: DynamoClient;
   /** One for each node. */
   readonly readers = this.cluster.nodes.map(
     (node) => new DynamoClient({ endpoints: [node.client], routing: false, timeoutMs: TIMEOUT_MS }),
   );
+  /** Like `client`, but of the earlier commit. */
+  readonly earlierClient: DynamoClient | undefined;
   readonly #writers: readonly Writer[];
+  readonly #redis: RedisLoad | undefined;
 
-  /** Unless `mayFail` is set, a failed call fails the upgrade. */
+  /** Unless `mayFail` is set, a failed call fails the upgrade, and the load also uses Redis and the earlier client. */
   constructor(commit: string, { mayFail }: { mayFail: boolean }) {
-    this.earlierMain = fileURLToPath(
-      new URL(`../../../dist/earlier/${commit}/dist/node/main.js`, import.meta.url),
-    );
-    if (!existsSync(this.earlierMain))
-      throw new Error(`run test/faults/build-earlier-versions.sh ${commit} first`);
+    this.earlier = new EarlierVersion(commit);
     const endpoints = this.cluster.nodes.map((node) => node.client);
     this.client = new DynamoClient({ endpoints, timeoutMs: mayFail ? SHORT_TIMEOUT_MS : TIMEOUT_MS });
     this.#writers = Array.from({ length: WRITERS }, (_, i) => new Writer(`writer-${i}`, mayFail));
+    if (mayFail) return;
+    this.earlierClient = this.earlier.openClient({ endpoints, timeoutMs: TIMEOUT_MS });
+    this.#redis = new RedisLoad(this.cluster.nodes);
   }
 
   async start(): Promise<void> {
-    for (const node of this.cluster.nodes) node.program = this.earlierMain;
+    for (const node of this.cluster.nodes) node.program = this.earlier.nodeMain;
     await this.cluster.bootstrap({
       // Both repairs run between the versions, where they could take each other's records for corrupt.
       DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "2000",
@@ -137,27 +138,38 @@ export class UpgradedCluster {
     });
     // Makes the nodes exchange their usage.
     await this.cluster.command(["bucket", "set", "plain", "--quota-bytes", "1GiB"]);
+    await this.#redis?.avoid([]);
     // These get the long timeout, so that each writer has acknowledged writes of the earlier version.
     for (let round = 0; round < ROUNDS_PER_PHASE; round++)
-      for (const writer of this.#writers) await writer.writeRound(this.readers[0]!);
+      for (const writer of this.#writers) await this.#writeRound(writer, this.readers[0]!);
   }
 
-  /** Stops all of these nodes, and then starts them with this checkout. */
-  async upgradeUnderLoad(nodes: readonly FaultNode[]): Promise<void> {
+  /** Unless calls may fail, half of the writers use the earlier client, and the others also send Redis commands. */
+  async #writeRound(writer: Writer, client: DynamoClient): Promise<void> {
+    const index = this.#writers.indexOf(writer);
+    if (index % 2 === 1) return writer.writeRound(this.earlierClient ?? client);
+    await this.#redis?.writeRound(`${index}-${writer.rounds}`);
+    await writer.writeRound(client);
+  }
+
+  /** Stops all of these nodes, and then starts them with `program`. */
+  async upgradeUnderLoad(nodes: readonly FaultNode[], program = NODE_MAIN): Promise<void> {
     const load = { isRunning: true };
     const write = async (writer: Writer): Promise<void> => {
-      for (; load.isRunning; await sleep(ROUND_PAUSE_MS)) await writer.writeRound(this.client);
+      for (; load.isRunning; await sleep(ROUND_PAUSE_MS)) await this.#writeRound(writer, this.client);
     };
     const awaitRounds = async (count = ROUNDS_PER_PHASE): Promise<void> => {
       const goals = this.#writers.map(({ rounds }) => rounds + count);
       while (load.isRunning && this.#writers.some(({ rounds }, i) => rounds < goals[i]!)) await sleep(50);
     };
     const restart = async (): Promise<void> => {
+      await this.#redis?.avoid(nodes);
       await awaitRounds();
       await Promise.all(nodes.map((node) => node.terminate("SIGTERM")));
       await awaitRounds(nodes.length === this.cluster.nodes.length ? 1 : ROUNDS_PER_PHASE);
-      for (const node of nodes) node.program = NODE_MAIN;
+      for (const node of nodes) node.program = program;
       await Promise.all(nodes.map((node) => node.start()));
+      await this.#redis?.avoid([]);
       await awaitRounds();
     };
     const tasks = [restart(), ...this.#writers.map(write)].map((task) =>
@@ -173,10 +185,11 @@ export class UpgradedCluster {
     await waitForConvergence(this.cluster, CONVERGENCE_TIMEOUT_MS);
     for (const reader of this.readers)
       await Promise.all(this.#writers.map((writer) => writer.verify(reader)));
+    await this.#redis?.verify();
   }
 
   async remove(): Promise<void> {
-    for (const each of [this.client, ...this.readers]) each.close();
+    for (const each of [this.client, this.earlierClient, this.#redis, ...this.readers]) each?.close();
     await this.cluster.remove();
   }
 }

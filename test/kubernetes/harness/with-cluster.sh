@@ -11,6 +11,7 @@
 # - KUBECONFIG, and a PATH with kubectl and helm, and skaffold if build.sh has built it
 # - DYNAMOKV_TEST_IMAGE and DYNAMOKV_TEST_IMAGE_NEXT
 # - DYNAMOKV_TEST_REGISTRY: a registry that tests can push to and the hosts can pull from
+# - DYNAMOKV_TEST_CHART_OUTDATED, if the command names upgrade.test.ts: a chart from before the previous version
 # - DYNAMOKV_TEST_IMAGE_PREVIOUS and DYNAMOKV_TEST_CHART_PREVIOUS, if the command names upgrade.test.ts: the image and
 #   the chart of the commit UPGRADE_FROM (disposable clusters only)
 # - DYNAMOKV_TEST_FAULT: a program that kills and restarts hosts and the API server (disposable clusters only)
@@ -50,8 +51,11 @@ in_each_worker "$HARNESS/image.sh" dynamokv:test next
 if [[ "$*" == *upgrade.test.ts* ]]; then
   previous=$BUILT/previous
   rm -rf "$previous" && mkdir "$previous"
-  git -C "$PROJECT" archive "${UPGRADE_FROM:-2d22a09a}" | tar -x -C "$previous" ||
+  git -C "$PROJECT" archive "${UPGRADE_FROM:-ee8421a52}" | tar -x -C "$previous" ||
     fail "the upgrade test needs the Git history; in a shallow clone, run: git fetch --unshallow"
+  # This chart has outdated CRDs and the value `scope`, which two of the tests need.
+  git -C "$PROJECT" archive --prefix=outdated-chart/ 2d22a09a:charts/dynamokv | tar -x -C "$BUILT"
+  export DYNAMOKV_TEST_CHART_OUTDATED=$BUILT/outdated-chart
   "$HARNESS/build-image.sh" dynamokv:previous "$previous"
   in_each_worker "$HARNESS/image.sh" dynamokv:previous
   export DYNAMOKV_TEST_IMAGE_PREVIOUS=localhost/dynamokv:previous DYNAMOKV_TEST_CHART_PREVIOUS=$previous/charts/dynamokv
