@@ -1,8 +1,12 @@
+import { spawn } from "node:child_process";
 import { createHash, X509Certificate } from "node:crypto";
+import { symlinkSync } from "node:fs";
 import path from "node:path";
+import { createInterface } from "node:readline";
 import { expect } from "chai";
 import { type Browser, chromium } from "playwright-core";
 import { consoleTokenFrom } from "../../cli/secrets.ts";
+import { CLI_ENV, ENV } from "../../common/api/deployment.ts";
 import { enterDraft, openKey, openTab, press, signIn } from "../support/api/console-tab.ts";
 import { certificate } from "../support/certificates.ts";
 import { cli } from "../support/clients/run-cli.ts";
@@ -83,5 +87,35 @@ describe("cluster: the web console over TLS", function () {
     await tab.getByText(/link has expired.*dynamokv console/).waitFor();
     await tab.goto(`${url}#token=${await consoleTokenFrom(secretFile, "editor")}`);
     await tab.getByRole("heading", { name: "Ownership" }).waitFor();
+  });
+
+  it("signs in and writes through the URL that `kubectl dynamokv console` prints", async () => {
+    symlinkSync(path.resolve("test/support/kubectl/single-pod.ts"), path.join(node.directory, "kubectl"));
+    const env = {
+      ...process.env,
+      PATH: `${node.directory}:${process.env["PATH"]}`,
+      POD_CONSOLE_PORT: String(node.clientPort + 1),
+      [CLI_ENV.adminEndpoints]: `https://${at(4)}`,
+      [CLI_ENV.caFile]: certificate("first").caFile,
+      [ENV.clusterSecretFile]: secretFile,
+    };
+    // It has its own process group, so that the forwarding ends with it.
+    const plugin = spawn("deploy/kubectl-dynamokv", ["demo", "console"], {
+      env,
+      detached: true,
+      stdio: ["ignore", "pipe", "inherit"],
+    });
+    try {
+      const { value: line = "" } = await createInterface(plugin.stdout)[Symbol.asyncIterator]().next();
+      expect(line).to.match(/^Open http:/);
+      const tab = await openTab(browser, line.replace("Open ", ""));
+      await openKey(tab, "notes", "b");
+      await enterDraft(tab, "through kubectl");
+      await press(tab, "Write");
+      await tab.locator("pre", { hasText: "through kubectl" }).waitFor();
+      expect((await node.client.get("notes", "b")).text()).to.equal("through kubectl");
+    } finally {
+      if (plugin.exitCode === null) process.kill(-plugin.pid!, "SIGTERM");
+    }
   });
 });
