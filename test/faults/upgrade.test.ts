@@ -1,9 +1,12 @@
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "chai";
 import type { DynamoClient } from "../../client/client.ts";
 import type { HealthIssue } from "../../common/api/cluster.ts";
+import { openRedis } from "../support/api/redis-client.ts";
 import { cli } from "../support/clients/run-cli.ts";
+import type { FaultNode } from "../support/real/fault-node.ts";
 import { PREVIOUS_COMMIT } from "./harness/earlier-version.ts";
 import { UpgradedCluster, WRITERS } from "./harness/upgrade-load.ts";
 
@@ -30,6 +33,22 @@ describe("faults: a rolling upgrade from the previous version", function () {
     expect(change.value?.text()).to.equal(value);
   }
 
+  /** The previous version lacks these commands, and is the first owner of some of the keys. */
+  async function useNewCommands({ redis: address, name }: FaultNode): Promise<void> {
+    const redis = openRedis(`redis://${address}`);
+    try {
+      await once(redis, "ready");
+      for (let i = 0; i < 12; i++) {
+        const key = `float-${name}-${i}`;
+        expect(await redis.incrbyfloat(key, 0.5)).to.equal("0.5");
+        await redis.watch(key);
+        expect(await redis.multi().getdel(key).exec()).to.deep.equal([[null, "0.5"]]);
+      }
+    } finally {
+      redis.disconnect();
+    }
+  }
+
   /** Quorums and retries can hide that one node does not understand another. */
   function expectNoRejectedMessages(): void {
     const lines = upgrade.cluster.nodes.flatMap(({ logFile }) => readFileSync(logFile, "utf8").split("\n"));
@@ -48,6 +67,8 @@ describe("faults: a rolling upgrade from the previous version", function () {
       await upgrade.verify();
       for (const reader of upgrade.readers) await useOtherFeatures(reader, upgrade.client);
       await useOtherFeatures(upgrade.earlierClient!, upgrade.earlierClient!);
+      // Of four nodes, two must be upgraded before every key has an owner that knows these commands.
+      if (node !== nodes[0]) await useNewCommands(node);
       for (const { client } of nodes) {
         const response = await fetch(`http://${client}/v1/buckets`, { headers: { connection: "close" } });
         expect(await response.json())
