@@ -23,7 +23,7 @@ export function keepFocusWithin(root: HTMLElement): void {
   new MutationObserver(() => {
     const [focused] = focusPath;
     if (focused === undefined || isUsable(focused)) return;
-    const heir = focusPath.find(isUsable)!;
+    const heir = focusPath.find((each) => isUsable(each))!;
     const target = heir instanceof HTMLDetailsElement ? heir.querySelector("summary")! : heir;
     if (target.tabIndex < 0) target.tabIndex = -1;
     target.focus({ preventScroll: true });
