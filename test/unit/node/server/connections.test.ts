@@ -90,7 +90,7 @@ describe("the connection layer on the Redis port", () => {
     harness.http.service.gate = new Promise((resolve) => (open = resolve));
     const busy = await harness.connect();
     busy.socket.write(`${encodeCommand(["SET", "a", "v"]).toString()}*1\r\n`);
-    await until("the put has started", () => harness.http.service.puts.length > 0);
+    await until("the put has started", () => harness.conditionalWrites.length > 0);
     const late = await harness.connect();
     await until("one is closed", () => late.isClosed || busy.isClosed);
     open();
@@ -105,7 +105,7 @@ describe("the connection layer on the Redis port", () => {
     const clients = await Promise.all(Array.from({ length: 10 }, () => harness.connect()));
     for (const [i, client] of clients.entries())
       client.send(...Array.from({ length: 64 }, () => ["SET", `k${i}`, "v".repeat(8_000), "EX", "60"]));
-    await until("each has started", () => harness.http.service.puts.length >= clients.length);
+    await until("each has started", () => harness.conditionalWrites.length >= clients.length);
     expect(harness.inflightBytes).to.be.below(4 * MIB);
     open();
     await until("all have their replies", () => clients.every(({ text }) => text.split("\n").length > 64));
