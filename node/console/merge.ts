@@ -103,20 +103,29 @@ function mergeContainers(
   // Two lists that were created independently, such as two pairs of coordinates, have no meaningful union.
   if (members === undefined && texts.base === undefined) return undefined;
   const written = new Map([...parts.mine, ...parts.theirs].map(({ value }) => [compactJson(value), value]));
-  const inner: Change[] = [];
+
   const { elements, isOverlap } = members
     ? { elements: members.map((member) => JSON.stringify(member)), isOverlap: false }
     : mergeLists(
         mapVersions(parts, (list) => list.map(({ value }) => compactJson(value))),
-        (element) => mergeJson([...path, ""], element, inner)!,
+        takeChanged,
       );
   const { base: before, theirs: now } = mapVersions(texts, (text) => text && compactJson(text));
-  changes.push({ path, before, now, isOverlap: isOverlap || inner.some((change) => change.isOverlap) });
+  changes.push({ path, before, now, isOverlap });
   const head = (i: number): string => (layout.parts[i] ?? layout.parts.at(-1))?.head ?? "";
   return {
     ...layout,
     parts: elements.map((value, i) => ({ name: "", head: head(i), value: written.get(value) ?? value })),
   };
+}
+
+/**
+ * Returns undefined if both sides have changed an element in different ways. An element has no name, so the other side
+ * may have put another record in its place, to which the user's change must not be applied.
+ */
+function takeChanged({ base, mine, theirs }: Versions<string>): string | undefined {
+  if (mine === base) return theirs;
+  return theirs === base || theirs === mine ? mine : undefined;
 }
 
 /** A member stays unless one side has removed it. Returns undefined unless all versions could be sets. */
@@ -149,11 +158,11 @@ function mergeLines(base: string | undefined, mine: string, theirs: string, chan
 
 /**
  * Merges with diff3, which also reports a conflict if the sides have changed neighbors. `mergeElement` decides if both
- * have kept the length of such a region. `isOverlap` means that `mine` has replaced a region of `theirs`.
+ * have kept the length of such a region, and returns undefined if it cannot. `isOverlap` means that `mine` has replaced a region of `theirs`.
  */
 function mergeLists(
   { base, mine, theirs }: Versions<string[]>,
-  mergeElement: (element: Versions<string>) => string,
+  mergeElement: (element: Versions<string>) => string | undefined,
 ): { readonly elements: string[]; readonly isOverlap: boolean } {
   // If elements repeat, diff3 can mistake an edit in place for an insertion here and a removal there.
   const regions =
@@ -165,11 +174,13 @@ function mergeLists(
   const elements = regions.flatMap(({ ok, conflict }) => {
     if (conflict === undefined) return ok;
     const { o, a, b } = conflict;
-    if (a.length === o.length && b.length === o.length)
-      return o.map((element, i) => mergeElement({ base: element, mine: a[i]!, theirs: b[i]! }));
-    const merged = insertAround(o, b, a) ?? insertAround(o, a, b);
-    isOverlap ||= merged === undefined;
-    return merged ?? a;
+    const merged =
+      a.length === o.length && b.length === o.length
+        ? o.map((element, i) => mergeElement({ base: element, mine: a[i]!, theirs: b[i]! }))
+        : (insertAround(o, b, a) ?? insertAround(o, a, b));
+    if (merged?.every((element) => element !== undefined) === true) return merged as string[];
+    isOverlap = true;
+    return a;
   });
   return { elements, isOverlap };
 }
