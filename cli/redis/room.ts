@@ -68,10 +68,16 @@ function canEvict(info: Info): boolean {
 export function assertRoom(info: Info, { reserve, reply }: Need): void {
   const { bytes = 0, purpose = "for its connection and commands" } = reply ?? {};
   if (hasRoom(info, reserve, bytes)) return;
+  // A full server evicts keys for any new connection, before the import can first read its counter.
+  const repeat =
+    info.number("evicted_keys") > 0
+      ? "Then import again with --extra keep: Redis has evicted keys, perhaps also to accept this connection, and the " +
+        "store may have their only copies"
+      : "Then import again";
   throw new EvictionError(
     `Redis at ${info.server} would evict keys, because it has ${formatBytes(Math.max(0, freeBytes(info)))} left ` +
       `below its maxmemory, and the import needs ${formatBytes(Math.ceil(reserve + bufferBytes(bytes)))} ` +
-      `${purpose}. ${adviseRoom(info, bytes)}. Then import again`,
+      `${purpose}. ${adviseRoom(info, bytes)}. ${repeat}`,
   );
 }
 

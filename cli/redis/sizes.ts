@@ -124,9 +124,10 @@ async function measure(shard: OpenShard, collections: readonly TypedKey[]): Prom
     return (await connection.send(collections.map(({ key }) => ["MEMORY", "USAGE", key, "SAMPLES", 0]))) as (
       number | null
     )[];
-  if (collections.some(({ type }) => type === "set")) {
+  // Nothing else tells the length of a field's name or of a member without sending it.
+  if (collections.length > 0) {
     const info = await shard.check();
-    const purpose = "for a set that may be as large as all its data, because it refuses MEMORY USAGE";
+    const purpose = "for a hash or set that may be as large as all its data, because it refuses MEMORY USAGE";
     assertRoom(info, { reserve: RESERVE.toContinue, reply: { bytes: usedBytes(info), purpose } });
   }
   const sizes: number[] = [];

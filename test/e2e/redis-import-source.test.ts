@@ -152,6 +152,13 @@ for (const program of ["redis-server", "valkey-server"])
         });
       }
 
+      it("advises keeping the store's extra keys if it is so full that it has evicted some", async () => {
+        for (const i of range(500)) await source.client.set(`k${i}`, text(1_000));
+        await leaveRoom(source, -20_000);
+        await until(async () => (await stat(source, "evicted_keys")) > 0);
+        expect(expectCode(await rehearse(), 1).err).to.include("import again with --extra keep");
+      });
+
       it("is refused before any value is read if one key does not fit, which is named", async () => {
         for (const i of range(600)) await source.client.set(`k${i}`, i);
         await source.client.hset("report", "pdf", text(6 * MIB), ...range(600).flatMap((n) => [n, n]));
@@ -171,20 +178,24 @@ for (const program of ["redis-server", "valkey-server"])
           expect(expectCode(await rehearse(), 0).out).to.include("50 keys");
         });
 
-      it("evicts nothing without CONFIG and MEMORY, and is refused if a set could be too large", async () => {
-        const url = await restrictedUrl("-memory");
-        for (const i of range(40)) await source.client.hset(`k${i}`, "f", text(400_000));
-        await leaveRoom(source, 3 * MIB);
-        expectCode(await besideApplication(rehearse(url)), 0);
-        await source.client.config("SET", "maxmemory", 0);
-        await source.client.sadd("set", text(6 * MIB));
-        await leaveRoom(source, 3 * MIB);
-        const { err } = expectCode(await besideApplication(rehearse(url)), 1);
-        expect(err).to.include("refuses MEMORY USAGE");
-        await source.client.call(...adviceIn(err)[0]!);
-        expect(expectCode(await besideApplication(rehearse(url)), 0).out).to.include("41 keys");
-        expect(await stat(source, "evicted_keys")).to.equal(0);
-      });
+      for (const [type, add] of [
+        ["set", (client: Redis) => client.sadd("large", text(6 * MIB))],
+        ["hash", (client: Redis) => client.hset("large", ...range(750).flatMap((n) => [text(8_000, n), 1]))],
+      ] as const)
+        it(`evicts nothing without CONFIG and MEMORY, and is refused if a ${type} could be too large`, async () => {
+          const url = await restrictedUrl("-memory");
+          for (const i of range(40)) await source.client.set(`k${i}`, text(400_000));
+          await leaveRoom(source, 3 * MIB);
+          expectCode(await besideApplication(rehearse(url)), 0);
+          await source.client.config("SET", "maxmemory", 0);
+          await add(source.client);
+          await leaveRoom(source, 3 * MIB);
+          const { err } = expectCode(await besideApplication(rehearse(url)), 1);
+          expect(err).to.include("refuses MEMORY USAGE");
+          await source.client.call(...adviceIn(err)[0]!);
+          expect(expectCode(await besideApplication(rehearse(url)), 0).out).to.include("41 keys");
+          expect(await stat(source, "evicted_keys")).to.equal(0);
+        });
 
       it("stops in time if it fills up midway", async () => {
         for (const i of range(100)) await source.client.set(`k${i}`, text(400_000));
