@@ -12,4 +12,12 @@ describe("architecture: benchmark results", () => {
       await generateFiles(),
     );
   });
+
+  it("the README quotes the capacities that the benchmarks' page has", async () => {
+    const [readme] = projectFiles((path) => path === "README.md");
+    const section = /^## Performance$(.*?)^## /ms.exec(readme!.text)![1]!.replaceAll("\n", " ");
+    const figures = section.match(/\d[\d,]+\d(?: to [\d,]+\d)?/g)!.map((each) => each.replace(" to ", "–"));
+    const page = (await generateFiles())["docs/concepts/benchmarks.md"]!;
+    expect(page.split("|").map((cell) => cell.trim())).to.include.members(figures);
+  });
 });
