@@ -55,7 +55,7 @@ export interface RedisBackend {
 }
 
 /** A value as HTTP clients see it. */
-interface Content {
+export interface Content {
   readonly value: Uint8Array;
   readonly contentType: string;
   readonly timeToLive: RequestedTimeToLive;
@@ -173,16 +173,20 @@ export class Keyspace {
     await this.#execute({ op: "conditional", operations: [{ kind: "delete" }], ...fields });
   }
 
-  /** Writes `content`, or deletes the key if it is undefined. Returns false if the precondition does not hold. */
-  async writeIf(key: Uint8Array, precondition: Precondition, content: Content | undefined): Promise<boolean> {
+  /** Writes `content`, or deletes the key if it is undefined. Returns the new ETag, or undefined if the precondition does not hold. */
+  async writeIf(
+    key: Uint8Array,
+    precondition: Precondition,
+    content: Content | undefined,
+  ): Promise<string | undefined> {
     this.checkWrite(key, content?.value);
-    const { kind } = await retryTransient(this.#conditionalTimeoutMs, (deadlineMs) => {
+    const result = await retryTransient(this.#conditionalTimeoutMs, (deadlineMs) => {
       const write = { precondition, ...OVERWRITE, ...this.#fields(key, deadlineMs) };
       return content === undefined
         ? this.#execute({ op: "delete", ...write })
         : this.#execute({ op: "put", ...content, ...write }, content.value.length);
     });
-    return kind === "written";
+    return result.kind === "written" ? result.etag : undefined;
   }
 
   /** Leaves time for a second round on another owner, if the first owner does not respond. */

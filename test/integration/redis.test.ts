@@ -48,6 +48,20 @@ describe("Redis clients", () => {
       }
     });
 
+  it("let only one of two simultaneous RENAMEs have a key, and leave the other's target as it was", async () => {
+    const clients = [connect(portOf(1), { db: 5 }), connect(portOf(2), { db: 5 })] as const;
+    for (let i = 0; i < 10; i++) {
+      const [job, targets] = [`job ${i}`, [`first ${i}`, `second ${i}`] as const];
+      await clients[0].mset(job, "work", targets[1], "idle");
+      const replies = await Promise.all(
+        clients.map((each, n) => each.rename(job, targets[n]!).catch(String)),
+      );
+      expect(replies).to.have.members(["OK", "ReplyError: ERR no such key"]);
+      const expected = replies[0] === "OK" ? ["work", "idle"] : [null, "work"];
+      expect(await clients[0].mget(job, ...targets)).to.deep.equal([null, ...expected]);
+    }
+  });
+
   it("share hashes, sets and counters with HTTP clients as JSON, and can store any bytes", async () => {
     const client = connect(portOf(1), { db: 7 });
     const url = (key: string): string => `http://${harness.nodes(2)[1]!.client}/v1/kv/redis.7/${key}`;

@@ -4,9 +4,11 @@ import {
   type KeyType,
   parseInt64,
 } from "../../core/coordinator/conditional/key-operations.ts";
+import type { Precondition } from "../../core/coordinator/types.ts";
 import { versionTag } from "../../core/version/context.ts";
+import type { VisibleSibling } from "../../core/version/kind.ts";
 import { isEviction } from "../../core/version/lifetime.ts";
-import { type Keyspace, retryableError, toKeyName } from "../keyspace.ts";
+import { type Content, type Keyspace, retryableError, toKeyName } from "../keyspace.ts";
 import { RedisError, type Reply } from "../resp.ts";
 import {
   ALL_ARGUMENTS,
@@ -261,25 +263,37 @@ async function memoryUsage(
 const MAX_RENAME_ATTEMPTS = 8;
 
 /**
- * Copies the value, and then deletes the old key unless it has changed, so that no write to it is lost. Both keys
- * may exist after a failure. Every step is a conditional request.
+ * Copies the value, and then deletes the old key unless it has changed, so that no write to it is lost. If it has, the
+ * copy is undone, so that of two clients that rename or take a key, only one gets it. Both keys may exist after a
+ * failure. Every step is a conditional request.
  */
 async function rename(keyspace: Keyspace, [from, to]: readonly Buffer[]): Promise<Reply> {
-  let isCopied = false;
   const attempt = async (scoped: Keyspace): Promise<boolean> => {
-    const current = await scoped.read(from!, true);
-    if (current === undefined && !isCopied) throw new RedisError("ERR", "no such key");
-    if (current === undefined || from!.equals(to!)) return true;
-    const { value, contentType, lifetime } = current;
-    const { expiresAtMs } = lifetime;
-    const ownTtl = expiresAtMs === Infinity ? NO_TTL : expiryAt(expiresAtMs, scoped.node.nowMs());
-    const timeToLive = isEviction(lifetime) ? {} : ownTtl;
-    const copyIf = (kind: "absent" | "present"): Promise<boolean> =>
-      scoped.writeIf(to!, { kind }, { value, contentType, timeToLive });
-    if (!(await copyIf("absent")) && !(await copyIf("present"))) return false;
-    isCopied = true;
-    return scoped.writeIf(from!, { kind: "matches", etags: [versionTag(current)] }, undefined);
+    const source = await scoped.read(from!, true);
+    if (source === undefined) throw new RedisError("ERR", "no such key");
+    if (from!.equals(to!)) return true;
+    const target = await scoped.read(to!, true);
+    const etag = await scoped.writeIf(to!, isUnchanged(target), toContent(source, scoped.node.nowMs()));
+    if (etag === undefined) return false;
+    if ((await scoped.writeIf(from!, isUnchanged(source), undefined)) !== undefined) return true;
+    await scoped.writeIf(
+      to!,
+      { kind: "matches", etags: [etag] },
+      target && toContent(target, scoped.node.nowMs()),
+    );
+    return false;
   };
   for (let i = 0; i < MAX_RENAME_ATTEMPTS; i++) if (await keyspace.withScope(attempt)) return "OK";
-  throw retryableError("the key kept changing while it was copied, so it was not deleted: retry");
+  throw retryableError("the keys kept changing while one was copied, so nothing was renamed: retry");
+}
+
+function isUnchanged(value: VisibleSibling | undefined): Precondition {
+  return value === undefined ? { kind: "absent" } : { kind: "matches", etags: [versionTag(value)] };
+}
+
+/** A default TTL starts again, as after any write. */
+function toContent({ value, contentType, lifetime }: VisibleSibling, nowMs: number): Content {
+  const { expiresAtMs } = lifetime;
+  const ownTtl = expiresAtMs === Infinity ? NO_TTL : expiryAt(expiresAtMs, nowMs);
+  return { value, contentType, timeToLive: isEviction(lifetime) ? {} : ownTtl };
 }

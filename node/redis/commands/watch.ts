@@ -54,7 +54,8 @@ export class Watch {
     const version = run();
     this.#version ??= version;
     try {
-      await version;
+      // Only the first version guards the transaction, so a later WATCH fails with the first.
+      await Promise.all([version, this.#version]);
     } catch (error) {
       this.hasFailed ||= isFirst;
       throw error;

@@ -80,6 +80,10 @@ describe("WATCH", () => {
       expect(await send(`${start}, SET k v, EXEC, EXISTS k`)).to.match(/-UNSUPPORTED .*-EXECABORT :0$/);
     });
 
+  it("fails if an earlier WATCH of its pipeline has, since it would guard nothing", async () => {
+    expect(await send("WATCH k other, WATCH k")).to.equal("-UNSUPPORTED -UNSUPPORTED");
+  });
+
   it("does not affect a transaction that is sent after its refusal has arrived", async () => {
     expect(await send("WATCH k other")).to.equal("-UNSUPPORTED");
     expect(await send("MULTI, SET k v, EXEC")).to.equal("+OK +QUEUED *1 +OK");
