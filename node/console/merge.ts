@@ -178,7 +178,7 @@ function mergeLists(
       a.length === o.length && b.length === o.length
         ? o.map((element, i) => mergeElement({ base: element, mine: a[i]!, theirs: b[i]! }))
         : (insertAround(o, b, a) ?? insertAround(o, a, b));
-    if (merged?.every((element) => element !== undefined) === true) return merged as string[];
+    if (merged?.every((element) => element !== undefined) === true) return merged;
     isOverlap = true;
     return a;
   });
