@@ -175,9 +175,13 @@ export class DatabaseFile {
    */
   crash(random: SeededRandom, { survivalRate }: { survivalRate: number }): boolean | undefined {
     // The disk may have any part of a write to the commit log.
-    const logBytes = this.#logWrite?.bytes.length;
-    if (logBytes !== undefined)
-      this.logWriteEnded(random.chance(survivalRate) ? logBytes : random.below(logBytes));
+    if (this.#logWrite !== undefined) {
+      const { offset, bytes, findGroup } = this.#logWrite;
+      this.logWriteEnded(random.chance(survivalRate) ? bytes.length : random.below(bytes.length));
+      // A group that has reached the disk whole is replayed, although it was never acknowledged.
+      const group = findGroup(this.log.subarray(offset));
+      if (group !== undefined) this.#unreported.push(group);
+    }
     this.reportLogged();
     const failedCommit =
       this.#failedCommit !== undefined && random.chance(0.5) ? this.#failedCommit : undefined;
@@ -313,6 +317,8 @@ interface LoggedGroup {
 interface LogWrite {
   readonly offset: number;
   readonly bytes: Uint8Array;
+  /** Returns the group of this write, if these bytes of the file begin with it. */
+  readonly findGroup: (stored: Uint8Array) => LoggedGroup | undefined;
 }
 
 /** Returns a copy of `file` with `bytes` at `offset`. */

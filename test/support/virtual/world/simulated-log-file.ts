@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from "node:util";
 import type { DatabaseError, LogFile, StoredRow } from "../../../../node/core/ports/database.ts";
 import type { Digester } from "../../../../node/core/ports/runtime.ts";
 import { readGroups } from "../../../../node/core/storage/writer/commit-log.ts";
@@ -30,8 +31,8 @@ export class SimulatedLogFile implements LogFile {
 
   writeAndSync(offset: number, bytes: Uint8Array): void {
     const { disk, thread, random, hooks, hash } = this.#deps;
-    const write = { offset, bytes: bytes.slice() };
-    const [group] = readGroups(write.bytes, hash).groups;
+    const copy = bytes.slice();
+    const [group] = readGroups(copy, hash).groups;
     const rows = (group?.entries ?? []).map(({ position, record }): StoredRow => ({
       position,
       record,
@@ -39,6 +40,11 @@ export class SimulatedLogFile implements LogFile {
       localActor: NO_ACTOR,
       hintFor: [],
     }));
+    const findGroup = (stored: Uint8Array) =>
+      group && isDeepStrictEqual(readGroups(stored, hash).groups[0]?.at, group.at)
+        ? { sequence: group.at.sequence, rows }
+        : undefined;
+    const write = { offset, bytes: copy, findGroup };
     // A full disk still lets a file overwrite its own blocks.
     const failure = disk.failureAt(thread.localMs, offset + bytes.length > disk.data.log.length);
     const durationMs = disk.syncMs(thread.localMs, random);
