@@ -89,13 +89,14 @@ export class UndecodableRows {
     return [...this.#rows.values()];
   }
 
-  /** Reports the row, unless it is already listed. */
-  add({ database, position, reason }: UndecodableRow): void {
-    if (this.#rows.has(idOf({ database, position }))) return;
+  /** Reports the row, unless it is already listed. Returns whether this call has listed it. */
+  add({ database, position, reason }: UndecodableRow): boolean {
+    if (this.#rows.has(idOf({ database, position }))) return false;
     // Copied, because positions are views into messages.
     const address = { database, position: Uint8Array.from(position) };
     if (this.#rows.size < MAX_LISTED_ROWS) this.#rows.set(idOf(address), address);
     this.#observer.event({ kind: "row_undecodable", database, position: toHex(position), reason });
+    return this.#rows.has(idOf(address));
   }
 
   delete(address: RowAddress): void {

@@ -259,6 +259,7 @@ export class TestNode {
   #process: { readonly core: DynamoNode; readonly ports: NodePorts; readonly client: Rpc } | undefined;
   /** Commands queued for a stalled writer thread. */
   #stalled: (() => void)[] | undefined;
+  #heldReads: (() => void)[] | undefined;
 
   constructor(cluster: ClusterHarness, id: NodeId) {
     const { loop, network, random, options } = cluster;
@@ -279,6 +280,14 @@ export class TestNode {
       hooks: { onWrite: ignore, onCommitStart: ignore, onCommitFailed: ignore },
       hash,
       wrapWriter: (pipe) => this.#wrapWriter(pipe),
+      wrapReader: (pipe) => ({
+        post: (request) => pipe.post(request),
+        onMessage: (handler) =>
+          pipe.onMessage((response) => {
+            if (this.#heldReads === undefined) handler(response);
+            else this.#heldReads.push(() => handler(response));
+          }),
+      }),
       createNode: (ports) =>
         this.#createNode({ ...ports, interpreter: options.interpreter ?? ports.interpreter }),
     });
@@ -353,6 +362,16 @@ export class TestNode {
     return () => {
       this.#stalled = undefined;
       for (const post of commands.splice(0)) post();
+    };
+  }
+
+  /** Withholds the responses of the reader threads until the returned function is called. */
+  holdReads(): () => void {
+    const responses: (() => void)[] = [];
+    this.#heldReads = responses;
+    return () => {
+      this.#heldReads = undefined;
+      for (const deliver of responses) deliver();
     };
   }
 

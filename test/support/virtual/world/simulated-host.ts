@@ -51,6 +51,8 @@ export interface HostDeps {
   /** These three let unit tests (test/support/virtual/cluster-harness.ts) adapt the wiring. */
   readonly hash?: Hash;
   readonly wrapWriter?: (pipe: MessagePipe) => MessagePipe;
+  /** Likewise for each reader thread. */
+  readonly wrapReader?: (pipe: MessagePipe) => MessagePipe;
   readonly createNode?: (ports: NodePorts) => DynamoNode;
 }
 
@@ -85,6 +87,7 @@ export class SimulatedHost {
       onStarted: () => undefined,
       hash: simulatedHash,
       wrapWriter: (pipe) => pipe,
+      wrapReader: (pipe) => pipe,
       createNode: (ports) => new DynamoNode(ports),
       ...deps,
     };
@@ -294,7 +297,7 @@ export class SimulatedHost {
       clock: { monotonicMs: () => thread.localMs },
     });
     void reader;
-    return pipe.main;
+    return this.#deps.wrapReader(pipe.main);
   }
 
   #pipe(

@@ -399,6 +399,23 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
     expect(await client.values()).to.deep.equal(["1"]);
   });
 
+  it("is no longer reported after its quarantine, even if a read had found it just before", async () => {
+    await start();
+    const [holder] = client.owners;
+    await plant([holder]);
+    await expectKept(10_000);
+    let release = (): void => undefined;
+    const readWhileSaving = (): Promise<void> => {
+      release = holder.holdReads();
+      void holder.store.read({ ...client.name, position, want: "record" });
+      return client.sleep(10);
+    };
+    await cluster.run(holder.store.quarantineUndecodable(readWhileSaving));
+    release();
+    await cluster.settle();
+    expect(holder.store.undecodableRows()).to.equal(0);
+  });
+
   describe("in the responses of a peer", () => {
     let record: Uint8Array;
     let digest: Uint8Array;
