@@ -4,6 +4,9 @@
 # listens. Their cluster time is an hour ahead of the machine's. The case runs once for each of its `calls` (default:
 # every kind of write), and makes the calls of its `steps` in order.
 #
+# A client that has streams runs a case `over` "both" transports (the default), only "plain" or only the "stream", or over
+# "either", which then means the stream. Others run all but the "stream" cases. streams.ts has what concerns only streams.
+#
 # With `tls`, the servers use TLS. With `ca`, which is the default then, the client has their CA, or an "empty" file.
 # `address` is the form in which the client gets each endpoint, with HOST for its host and port. It is split at commas,
 # like DYNAMOKV_ENDPOINTS. The client always has the password "s3cret", which no error may contain.
@@ -17,6 +20,7 @@
 #     gets        "ok", "hang up" (closes the connection), "silence", "garbage" (not HTTP), "half" (of a body),
 #                 "too much" (like "ok", but one byte over 64 MiB, in chunks), or a response with `status`, `code`,
 #                 `maybeApplied`, `headers` and `body`. After "silence" the client must reset the connection.
+#                 On a stream, "silence" confirms no cancellation, and `Connection: close` is `go away`.
 #     afterMs     delays the response. `atMostInFlight` in the step bounds how many are delayed at a time.
 #     skipMs      sets cluster time forward, and reports it in the response
 #     minTimeoutMs  the least `timeout_ms` that the request may have
@@ -174,6 +178,7 @@ cases:
       - requests: [{ minTimeoutMs: 650, gets: ok }]
 
   - name: a timeout leaves the idle connections to an endpoint that answers other requests
+    over: plain
     timeoutMs: 4000
     calls: [put]
     steps:
@@ -215,12 +220,14 @@ cases:
         told: { code: overloaded, maybeApplied: false }
 
   - name: a node without peers fails no call, and is avoided
+    over: either
     endpoints: 3
     calls: [get, put]
     steps:
       - { breaks: *isolated, times: 400, always: ok, atMostBroken: 60 }
 
   - name: so is a node that is not in the ring
+    over: either
     endpoints: 3
     calls: [put]
     steps:
@@ -234,11 +241,13 @@ cases:
       - { breaks: silence, times: 400, always: ok, atMostBroken: 60 }
 
   - name: a bad node behind a load balancer does not exhaust the budget
+    over: either
     calls: [get]
     steps:
       - { times: 400, requests: [{ gets: *isolated }, { gets: ok }] }
 
   - name: calls that fail on every endpoint, as with an unreachable pr, do not make others fail
+    over: either
     endpoints: 3
     calls: [get]
     steps:
@@ -247,12 +256,14 @@ cases:
       - { waitMs: 1000, times: 6, always: ok }
 
   - name: the budget limits the retries of calls that a cluster sheds
+    over: either
     endpoints: 3
     calls: [get]
     steps:
       - { times: 200, always: *overloaded, atMost: 420, told: { code: overloaded, maybeApplied: false } }
 
   - name: and of calls that miss their quorum everywhere
+    over: either
     endpoints: 3
     calls: [get]
     steps:
@@ -262,6 +273,7 @@ cases:
         told: { code: quorum_unreachable, maybeApplied: false }
 
   - name: even if every endpoint has failed before
+    over: either
     endpoints: 3
     calls: [get]
     steps:
@@ -347,6 +359,7 @@ cases:
   # Rules 11 to 14: the application comes to no harm. real-nodes.ts has what a script cannot show.
 
   - name: calls beyond 64 wait in a queue, for longer than their timeout if necessary
+    over: either
     timeoutMs: 6000
     calls: [get]
     steps:
@@ -372,6 +385,7 @@ cases:
       - requests: [{ gets: ok }]
 
   - name: an http endpoint together with a CA is refused
+    over: either
     ca: true
     calls: [get]
     steps: &refusedEndpoint
@@ -382,6 +396,7 @@ cases:
   - { name: an empty CA is refused, ca: empty, address: HOST, calls: [get], steps: *refusedEndpoint }
 
   - name: an endpoint with a password is refused, and not quoted
+    over: either
     address: http://shop:s3cret@HOST
     calls: [get]
     steps: *refusedEndpoint
@@ -397,17 +412,20 @@ cases:
   - { name: also in a query, address: "http://HOST?password=s3cret", calls: [get], steps: *refusedEndpoint }
 
   - name: also if a slash makes the password look like a port and a path
+    over: either
     address: http://localhost:1/s3cret@HOST
     calls: [get]
     steps: *refusedEndpoint
 
   - name: also if a comma in the password splits the endpoint in two
+    over: either
     ca: true
     address: http://localhost:1/s3cret,more@HOST
     calls: [get]
     steps: *refusedEndpoint
 
   - name: the error about a server that does not speak HTTP does not quote the request's credentials
+    over: plain
     calls: [get]
     steps:
       - { always: garbage, told: { maybeApplied: false } }
@@ -415,10 +433,12 @@ cases:
 # The order of the queue (rule 11). Each case has a new client, and a server that takes 500 ms for a put, so 64 calls in
 # flight make 128 a second. Without a deadline, every put must succeed. The fields of a case are:
 #
+#   over             as above, but the default is "either"
+#   window           the stream's (default: 1,024)
 #   times            the number of puts. One starts `everyMs`, or whenever fewer than `atOnce` are pending.
 #   deadlineMs       the application gives each put up after this long
 #   atLeast          how many must succeed `withinMs` of their start (default: all)
-#   atMostAbandoned  bounds the requests that the client resets (default: 0)
+#   atMostAbandoned  bounds the requests that the client resets or cancels (default: 0)
 #   sharedEvery      one of this many puts writes the same key. These must arrive in order.
 #   before           groups of other puts, which start first, 50 ms apart, and may fail. The server needs `takesMs` for each.
 
@@ -458,16 +478,29 @@ overload:
     atMostAbandoned: 128
 
   - name: after a cancellation, free slots do not wait for a slow call to end
+    over: plain
     before: [{ times: 1, takesMs: 4000 }, { times: 63 }, { times: 1, deadlineMs: 400 }]
     times: 2
     everyMs: 150
     withinMs: 3000
     atMostAbandoned: 1
 
+  - name: stale calls do not use up a window, and writes to a key keep their order in it
+    over: stream
+    window: 16
+    times: 448
+    everyMs: 8
+    sharedEvery: 10
+    deadlineMs: 1500
+    withinMs: 2000
+    atLeast: 80
+    atMostAbandoned: 32
+
 # The cases of the section "Routing". Each has a new process, whose client reads a binding with one endpoint. That serves a
 # table of `members` scripted servers (default: 6), with three replicas. A member refuses a request for another cluster.
 # Every call for a key must succeed. The other fields of a case are:
 #
+#   over      as above, but the default is "either"
 #   zone      the endpoint's. With it, the members are spread over zone-0, zone-1 and zone-2.
 #   key       the binding's key `routing` (default: "true"), or null if it has none
 #   variable  DYNAMOKV_ROUTING
@@ -495,6 +528,7 @@ overload:
 
 routing:
   - name: a plain call goes to the owner in the endpoint's zone, and a conditional one to the first owner
+    over: both
     zone: zone-1
     steps:
       - { call: get, settles: owner in the zone }
@@ -588,9 +622,11 @@ routing:
       - { members: silence, call: get }
 
   - name: members that refuse connections fail no call
+    over: both
     steps: [*routed, { members: closed, times: 100, to: [endpoint] }]
 
   - name: a routed attempt that may have been applied counts as an attempt, but not as a retry
+    over: both
     steps:
       - *routed
       - members: hang up
@@ -620,6 +656,7 @@ routing:
       - *routed
 
   - name: a client opens two connections to each of 100 members
+    over: plain
     members: 100
     steps:
       - *routed

@@ -5,10 +5,11 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { load, YAML11_SCHEMA } from "js-yaml";
 import pLimit from "p-limit";
-import { SIBLINGS_TYPE, TIME_HEADER } from "../../common/api/http.ts";
+import { BINARY_SIBLINGS_TYPE, SIBLINGS_TYPE, TIME_HEADER } from "../../common/api/http.ts";
 import { certificate } from "../support/certificates.ts";
 import { reservePorts } from "../support/real/free-ports.ts";
 import {
+  binarySiblings,
   errorResponse,
   type RecordedRequest,
   type Script,
@@ -20,11 +21,14 @@ import { type Command, Driver, DRIVERS } from "../support/clients/driver.ts";
 import { describeBindingFiles } from "./binding-files.ts";
 import { type OverloadCase, runOverloadCase } from "./overload.ts";
 import { type RoutingCase, runRoutingCase } from "./routing.ts";
+import { describeStreams } from "./streams.ts";
+import { itOver, type Over, type Transport } from "./transports.ts";
 
 /** Runs cases.yaml, whose header explains the fields of these types. */
 
 interface Case {
   readonly name: string;
+  readonly over?: Over;
   readonly endpoints?: number;
   readonly closed?: number;
   readonly tls?: boolean;
@@ -95,7 +99,7 @@ const CREDENTIALS = btoa(`${LOGIN.user}:${LOGIN.password}`);
 const identity = certificate("first");
 
 /** Declares a test for each case. `commandLine` starts a driver (driver.ts). */
-export function describeContract(name: string, commandLine: string): void {
+export function describeContract(name: string, commandLine: string, hasStreams: boolean): void {
   describe(`the client contract: ${name}`, () => {
     const text = readFileSync(new URL("cases.yaml", import.meta.url), "utf8");
     const { cases, overload, routing } = load(text, { schema: YAML11_SCHEMA }) as {
@@ -108,9 +112,10 @@ export function describeContract(name: string, commandLine: string): void {
     after(() => driver.close());
 
     for (const each of cases)
-      it(each.name, async () => {
-        await Promise.all((each.calls ?? WRITES).map((kind) => new CaseRun(driver, each, kind).run()));
-      });
+      itOver({ over: "both", ...each }, hasStreams, (transport) =>
+        Promise.all((each.calls ?? WRITES).map((kind) => new CaseRun(driver, each, kind, transport).run())),
+      );
+    if (hasStreams) describeStreams(commandLine);
     describeBindingFiles(commandLine);
     describe("overload", () => {
       // Nothing can interrupt a Python thread that waits for a lock, so the blocking client has no deadlines.
@@ -120,10 +125,15 @@ export function describeContract(name: string, commandLine: string): void {
           hasDeadlines ||
           [each, ...(each.before ?? [])].every(({ deadlineMs }) => deadlineMs === undefined)
         )
-          it(each.name, () => runOverloadCase(driver, each));
+          itOver({ over: "either", ...each }, hasStreams, (transport) =>
+            runOverloadCase(driver, each, transport),
+          );
     });
     describe("routing", () => {
-      for (const each of routing) it(each.name, () => runRoutingCase(commandLine, each));
+      for (const each of routing)
+        itOver({ over: "either", ...each }, hasStreams, (transport) =>
+          runRoutingCase(commandLine, each, transport),
+        );
     });
   });
 }
@@ -142,6 +152,7 @@ class CaseRun {
   readonly #driver: Driver;
   readonly #case: Case;
   readonly #kind: CallKind;
+  readonly #transport: Transport;
   /** The indexes of the servers, in the order of their first requests. */
   readonly #order: number[] = [];
   readonly #sockets = new Set<Socket>();
@@ -160,10 +171,11 @@ class CaseRun {
   #offsetMs = 3_600_000;
   #keys = 0;
 
-  constructor(driver: Driver, testCase: Case, kind: CallKind) {
+  constructor(driver: Driver, testCase: Case, kind: CallKind, transport: Transport) {
     this.#driver = driver;
     this.#case = testCase;
     this.#kind = kind;
+    this.#transport = transport;
   }
 
   async run(): Promise<void> {
@@ -182,7 +194,15 @@ class CaseRun {
       ...Array.from({ length: closed }, () => `http://127.0.0.1:${reservePorts([0])}`),
     ];
     const caFile = ca === "empty" ? devNull : ca ? identity.caFile : undefined;
-    this.#client = { client: `${name}: ${this.#kind}`, endpoints: addresses, timeoutMs, caFile, ...LOGIN };
+    const { stream } = this.#transport;
+    this.#client = {
+      client: `${name}: ${this.#kind}`,
+      endpoints: addresses,
+      timeoutMs,
+      stream,
+      caFile,
+      ...LOGIN,
+    };
     try {
       for (const step of steps) await this.#runStep(step);
     } finally {
@@ -251,6 +271,7 @@ class CaseRun {
       body.toString(),
     ];
     expect(essence(request)).to.deep.equal(essence(first));
+    expect(request.call !== undefined, "on a stream").to.equal(this.#transport.isStreamed);
     expect(request.headers.authorization).to.equal(`Basic ${CREDENTIALS}`);
     const id = request.headers["x-dynamo-request-id"];
     expect(id, "request ID").to.match(/^[!-~]{16,64}$/);
@@ -326,19 +347,25 @@ function timeoutOf({ target }: RecordedRequest): number {
 
 function toScripted(response: Response, request: RecordedRequest) {
   if (response === "ok") return success(request);
-  if (response === "silence") return "no_response";
+  if (response === "silence") {
+    if (request.call !== undefined) request.call.confirmsCancel = false;
+    return "no_response";
+  }
   if (response === "hang up") return "hang_up";
   if (response === "garbage") {
     request.socket.end("SSH-2.0-OpenSSH_10.0\r\n\r\n");
     return "no_response";
   }
   if (response === "half") {
-    request.socket.end("HTTP/1.1 200 OK\r\nX-Dynamo-Context: written\r\nContent-Length: 2\r\n\r\n{");
+    request.call?.sendPart(Buffer.from("{"));
+    request.socket.end(
+      request.call ? "" : "HTTP/1.1 200 OK\r\nX-Dynamo-Context: written\r\nContent-Length: 2\r\n\r\n{",
+    );
     return "no_response";
   }
   if (response === "too much") {
     // Padding keeps the body valid, so nothing but its size is a reason to refuse it.
-    const valid = success(request);
+    const valid = success({ ...request, call: undefined });
     return { ...valid, body: String(valid.body).padEnd(MAX_RESPONSE_BYTES + 1) };
   }
   const { status, code, maybeApplied, headers } = response;
@@ -346,11 +373,14 @@ function toScripted(response: Response, request: RecordedRequest) {
   return errorResponse(status, { code, ...(maybeApplied !== undefined && { maybeApplied }) }, headers);
 }
 
-function success({ method, headers: { accept } }: RecordedRequest): ScriptedResponse {
+/** Over a stream, the siblings are binary. Otherwise they are JSON, as from a node that has no streams. */
+function success({ method, headers: { accept = "" }, call }: RecordedRequest): ScriptedResponse {
   const headers = { "X-Dynamo-Context": "written", ETag: '"2"', "X-Dynamo-Owners": "3/3" };
   if (method === "PUT" || method === "DELETE" || method === "PATCH") return { status: 204, headers };
   const [value, contentType, modified] = ['{"n":1}', "application/json", "2026-01-02T03:04:05.678Z"];
-  if (accept !== SIBLINGS_TYPE)
+  if (call !== undefined && accept.startsWith(`${BINARY_SIBLINGS_TYPE},`))
+    return binarySiblings([value], "written");
+  if (!accept.includes(SIBLINGS_TYPE))
     return {
       status: 200,
       headers: { ...headers, "Content-Type": contentType, "X-Dynamo-Modified": modified },

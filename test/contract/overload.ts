@@ -4,10 +4,13 @@ import pLimit from "p-limit";
 import { TIME_HEADER } from "../../common/api/http.ts";
 import type { Driver, Reply } from "../support/clients/driver.ts";
 import { ScriptedServer } from "../support/clients/scripted-server.ts";
+import type { Over, Transport } from "./transports.ts";
 
 /** Runs the section "overload" of cases.yaml, which explains these fields. */
 export interface OverloadCase {
   readonly name: string;
+  readonly over?: Over;
+  readonly window?: number;
   readonly times: number;
   readonly everyMs?: number;
   readonly atOnce?: number;
@@ -21,7 +24,11 @@ export interface OverloadCase {
 
 const SERVICE_MS = 500;
 
-export async function runOverloadCase(driver: Driver, testCase: OverloadCase): Promise<void> {
+export async function runOverloadCase(
+  driver: Driver,
+  testCase: OverloadCase,
+  { stream }: Transport,
+): Promise<void> {
   const {
     name,
     times,
@@ -34,18 +41,19 @@ export async function runOverloadCase(driver: Driver, testCase: OverloadCase): P
   } = testCase;
   let abandoned = 0;
   const sharedPuts: { index: number; atMs: number }[] = [];
-  const server = await ScriptedServer.start(({ method, target, body, socket }) => {
+  const server = await ScriptedServer.start(({ method, target, body, socket, call }) => {
     if (method !== "PUT") return { status: 200, headers: { [TIME_HEADER]: String(Date.now()) } };
     const [index, takesMs] = String(body).split(" ").map(Number);
     // Only the first attempt shows when a call has left the queue.
     if (target.includes("/shared?") && !sharedPuts.some((each) => each.index === index))
       sharedPuts.push({ index: index!, atMs: performance.now() });
     return sleep(takesMs ?? SERVICE_MS).then(() => {
-      if (socket.destroyed) abandoned += 1;
+      if (socket.destroyed || call?.isCanceled) abandoned += 1;
       return { status: 204, headers: { "X-Dynamo-Context": "written", ETag: '"2"' } };
     });
   });
-  const client = { client: name, endpoints: [server.endpoint], timeoutMs: 60_000 };
+  if (testCase.window !== undefined) server.streams.grant(testCase.window);
+  const client = { client: name, endpoints: [server.endpoint], timeoutMs: 60_000, stream };
   const put = async (i: number): Promise<Reply & { tookMs: number }> => {
     const startedMs = performance.now();
     const reply = await driver.run({

@@ -1,4 +1,4 @@
-import { once } from "node:events";
+import { type EventEmitter, once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import http from "node:http";
 import type { AddressInfo } from "node:net";
@@ -15,12 +15,15 @@ import {
   type ScriptedResponse,
   written,
 } from "../support/clients/scripted-server.ts";
+import { ScriptedStreams, type StreamCall } from "../support/clients/scripted-streams.ts";
 import { until } from "../support/until.ts";
+import type { Over, Transport } from "./transports.ts";
 
 /** Runs the section `routing` of cases.yaml, whose header explains the fields of these types. */
 
 export interface RoutingCase {
   readonly name: string;
+  readonly over?: Over;
   readonly members?: number;
   readonly zone?: string;
   readonly key?: string | null;
@@ -79,9 +82,14 @@ interface Received {
   /** The index of a member, or ENDPOINT. */
   readonly server: number;
   readonly headers: http.IncomingHttpHeaders;
+  readonly isStreamed: boolean;
 }
 
-export async function runRoutingCase(commandLine: string, testCase: RoutingCase): Promise<void> {
+export async function runRoutingCase(
+  commandLine: string,
+  testCase: RoutingCase,
+  { stream, isStreamed }: Transport,
+): Promise<void> {
   const { members = 6, key = "true", variable, option, proxy = false, timeoutMs = 60_000 } = testCase;
   const cluster = await ScriptedCluster.start(members, testCase.zone);
   const root = mkdtempSync(path.join(os.tmpdir(), "dynamokv-bindings-"));
@@ -105,6 +113,7 @@ export async function runRoutingCase(commandLine: string, testCase: RoutingCase)
     endpoints: proxy ? [cluster.url, also].flat() : [],
     binding: true,
     routing: option,
+    stream,
     timeoutMs,
   };
   let keys = 0;
@@ -169,10 +178,12 @@ export async function runRoutingCase(commandLine: string, testCase: RoutingCase)
       });
       expect(warnings(), "warnings").to.equal(testCase.warnings);
     }
-    for (const { server, headers } of [...cluster.received.values()].flat())
-      expect("x-dynamo-cluster" in headers, "only routed requests name a cluster").to.equal(
-        server !== ENDPOINT,
+    for (const request of [...cluster.received.values()].flat()) {
+      expect("x-dynamo-cluster" in request.headers, "only routed requests name a cluster").to.equal(
+        request.server !== ENDPOINT,
       );
+      expect(request.isStreamed, "on a stream").to.equal(isStreamed);
+    }
   } finally {
     driver.close();
     cluster.stop();
@@ -186,6 +197,7 @@ class ScriptedCluster {
   readonly received = new Map<string, Received[]>();
   /** The most that one member has had open at a time. */
   mostConnections = 0;
+  readonly #streams = new Map<http.Server, ScriptedStreams>();
   readonly #endpoint = this.#createServer(ENDPOINT);
   readonly #members: readonly http.Server[];
   #table!: RoutingTable;
@@ -240,7 +252,7 @@ class ScriptedCluster {
   }: Step): void {
     [this.#isEndpointSilent, this.#gathers] = [timesOut, gathers];
     [this.#behavior, this.#endpointFails] = [members, endpointFails];
-    if (members === "closed") for (const server of this.#members) server.close().closeAllConnections();
+    if (members === "closed") for (const server of this.#members) this.#close(server);
     const current = this.#table;
     if (table === "refused") this.#refusesTable = true;
     else if (table === "first owners down")
@@ -270,15 +282,21 @@ class ScriptedCluster {
   }
 
   stop(): void {
-    for (const server of [this.#endpoint, ...this.#members]) server.close().closeAllConnections();
+    for (const server of [this.#endpoint, ...this.#members]) this.#close(server);
+  }
+
+  #close(server: http.Server): void {
+    server.close().closeAllConnections();
+    this.#streams.get(server)!.closeAll();
   }
 
   #createServer(index: number): http.Server {
     let connections = 0;
     const serve = async (request: http.IncomingMessage, response: http.ServerResponse): Promise<void> => {
       await once(request.resume(), "end").catch(() => undefined);
+      const { method = "", url: target = "", headers } = request;
       if (index === ENDPOINT && this.#gathers > 0) await this.#gather(response);
-      const reply = await this.#respond(index, request);
+      const reply = await this.#respond(index, { method, target, headers }, false);
       if (reply === "hang up") request.socket.destroy();
       else if (reply !== "silence")
         response
@@ -288,17 +306,26 @@ class ScriptedCluster {
           })
           .end(reply.body);
     };
+    const serveCall = async (call: StreamCall): Promise<void> => {
+      const { socket } = call.stream.upgrade;
+      if (index === ENDPOINT && this.#gathers > 0) await this.#gather(socket.setMaxListeners(0));
+      const reply = await this.#respond(index, call, true);
+      if (reply === "hang up") socket.destroy();
+      else if (reply === "silence") call.confirmsCancel = false;
+      else call.respond(reply);
+    };
     const server = http.createServer({ keepAliveTimeout: 60_000 }, (...args) => void serve(...args));
+    this.#streams.set(server, new ScriptedStreams(server, (call) => void serveCall(call)));
     return server.on("connection", (socket) => {
       if (index !== ENDPOINT) this.mostConnections = Math.max(this.mostConnections, ++connections);
       socket.once("close", () => connections--);
     });
   }
 
-  #gather(response: http.ServerResponse): Promise<void> {
+  #gather(connection: EventEmitter): Promise<void> {
     return new Promise((resume) => {
       this.#gathered.add(resume);
-      response.once("close", () => this.#gathered.delete(resume));
+      connection.once("close", () => this.#gathered.delete(resume));
       if (this.#gathered.size < this.#gathers) return;
       this.#gathers = 0;
       for (const each of this.#gathered) each();
@@ -307,7 +334,8 @@ class ScriptedCluster {
 
   async #respond(
     server: number,
-    { method, url = "", headers }: http.IncomingMessage,
+    { method, target: url, headers }: Pick<StreamCall, "method" | "target" | "headers">,
+    isStreamed: boolean,
   ): Promise<ScriptedResponse | "silence" | "hang up"> {
     if (url.startsWith("/v1/ring"))
       return this.#refusesTable
@@ -317,7 +345,7 @@ class ScriptedCluster {
     const key = /^\/v1\/kv\/b+\/([^?]+)/.exec(url)?.[1];
     const received = key === undefined ? [] : (this.received.get(decodeURIComponent(key)) ?? []);
     if (key !== undefined) this.received.set(decodeURIComponent(key), received);
-    received.push({ server, headers });
+    received.push({ server, headers, isStreamed });
     const behavior = server === ENDPOINT ? "ok" : this.#behavior;
     if (behavior === "silence") return behavior;
     if (
@@ -335,7 +363,7 @@ class ScriptedCluster {
     )
       return errorResponse(503, { code: "overloaded", maybeApplied: false });
     if (method !== "GET") return { ...written, headers: { ...written.headers, ETag: '"1"' } };
-    if (headers.accept !== SIBLINGS_TYPE) return noValue();
+    if (!headers.accept?.includes(SIBLINGS_TYPE)) return noValue();
     const body = JSON.stringify({ siblings: [], context: "none", owners: { responded: 3, total: 3 } });
     return { status: 200, headers: { ...noValue().headers, "Content-Type": SIBLINGS_TYPE }, body };
   }

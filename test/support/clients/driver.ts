@@ -24,6 +24,8 @@ export interface Command {
   readonly binding?: boolean;
   readonly timeoutMs?: number | undefined;
   readonly routing?: boolean | undefined;
+  /** If it is false, the client gets the option that turns streams off. It is never true. */
+  readonly stream?: false | undefined;
   readonly caFile?: string | undefined;
   readonly user?: string;
   readonly password?: string;
@@ -105,6 +107,9 @@ export const DRIVERS = {
   Go: ".local/drivers/go",
   Java: ".local/drivers/java",
 } as const;
+
+/** The drivers whose clients use streams by default. */
+export const WITH_STREAMS: readonly string[] = [DRIVERS.Go, DRIVERS.Java];
 
 export class Driver {
   /** What the driver has written to its standard error, which is also passed on. */

@@ -1,9 +1,13 @@
 import http from "node:http";
 import https from "node:https";
 import type { AddressInfo, Socket } from "node:net";
+import { BINARY_SIBLINGS_TYPE } from "../../../common/api/http.ts";
 import type { TestCertificate } from "../certificates.ts";
+import { type ScriptedResponse, ScriptedStreams, type StreamCall } from "./scripted-streams.ts";
 
-/** A real HTTP server on loopback that returns scripted responses and records the requests. */
+/** A real HTTP server on loopback that returns scripted responses and records the requests, plain or streamed. */
+
+export type { ScriptedResponse };
 
 export interface RecordedRequest {
   readonly method: string;
@@ -13,12 +17,8 @@ export interface RecordedRequest {
   readonly socket: Socket;
   /** The same as `socket`, or the one below it with TLS. */
   readonly tcp: Socket;
-}
-
-export interface ScriptedResponse {
-  readonly status: number;
-  readonly headers?: Readonly<Record<string, string>>;
-  readonly body?: string | Uint8Array;
+  /** Undefined for a plain request. */
+  readonly call: StreamCall | undefined;
 }
 
 /** "no_response" never responds; "hang_up" reads the request and then closes the connection. */
@@ -29,6 +29,7 @@ export type Script = (
 
 export class ScriptedServer {
   readonly requests: RecordedRequest[] = [];
+  readonly streams: ScriptedStreams;
   /** The number of connections accepted so far. */
   connections = 0;
   /** The probes with which clients tell a frozen node from a slow one are neither scripted nor recorded. */
@@ -41,20 +42,35 @@ export class ScriptedServer {
   readonly #tcpByPort = new Map<number | undefined, Socket>();
   #endpoint = "";
 
-  private constructor(server: http.Server) {
+  private constructor(server: http.Server, script: Script) {
     this.#server = server;
+    this.streams = new ScriptedStreams(server, (call) => {
+      const { method, target, headers, body, stream } = call;
+      const request = { method, target, headers, body, socket: stream.upgrade.socket, call };
+      void this.#serve(request, (response) => call.respond(response), script);
+    });
+    server.on("request", (request: http.IncomingMessage, response: http.ServerResponse) => {
+      const { method = "", url: target = "", headers, socket } = request;
+      const respond = (scripted: ScriptedResponse): void =>
+        void response.writeHead(scripted.status, scripted.headers).end(scripted.body);
+      const chunks: Buffer[] = [];
+      request.on("data", (chunk: Buffer) => chunks.push(chunk));
+      request.on("end", () => {
+        const body = Buffer.concat(chunks);
+        void this.#serve({ method, target, headers, body, socket, call: undefined }, respond, script);
+      });
+    });
   }
 
   /** With an `identity`, it serves TLS. */
   static async start(script: Script, identity?: TestCertificate): Promise<ScriptedServer> {
     const server = identity ? https.createServer({ ...identity, allowHalfOpen: true }) : http.createServer();
     Object.assign(server, { httpAllowHalfOpen: true });
-    const scripted = new ScriptedServer(server);
+    const scripted = new ScriptedServer(server, script);
     server.on("connection", (tcp: Socket) => {
       scripted.connections += 1;
       scripted.#tcpByPort.set(tcp.remotePort, tcp);
     });
-    server.on("request", (request, response) => void scripted.#serve(request, response, script));
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     scripted.#endpoint = `${identity ? "https" : "http"}://127.0.0.1:${(server.address() as AddressInfo).port}`;
     return scripted;
@@ -68,26 +84,29 @@ export class ScriptedServer {
   /** Afterward, the port refuses connections. */
   async stop(): Promise<void> {
     this.#server.closeAllConnections();
+    this.streams.closeAll();
     // That leaves a connection whose TLS handshake has failed, for which `close` would wait forever.
     for (const tcp of this.#tcpByPort.values()) tcp.destroy();
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
-  async #serve(request: http.IncomingMessage, response: http.ServerResponse, script: Script): Promise<void> {
+  async #serve(
+    request: Omit<RecordedRequest, "tcp">,
+    respond: (response: ScriptedResponse) => void,
+    script: Script,
+  ): Promise<void> {
     const tcp = this.#tcpByPort.get(request.socket.remotePort)!;
-    const chunks: Buffer[] = [];
-    for await (const chunk of request as AsyncIterable<Buffer>) chunks.push(chunk);
-    const { method = "", url: target = "", headers } = request;
+    const { method, target, headers } = request;
     if (method === "HEAD" && target.endsWith("/v1/time")) {
       await this.onProbe?.(request.socket.remotePort!);
-      if (this.answersProbes) response.writeHead(200, { "Content-Length": 0 }).end();
+      if (this.answersProbes) respond({ status: 200, headers: { "Content-Length": "0" } });
       return;
     }
     if (target.includes("/v1/time?") && !("x-dynamo-request-id" in headers)) {
-      response.writeHead(200, { "X-Dynamo-Time-Ms": this.nowMs() }).end();
+      respond({ status: 200, headers: { "X-Dynamo-Time-Ms": String(this.nowMs()) } });
       return;
     }
-    const recorded = { method, target, headers, body: Buffer.concat(chunks), socket: request.socket, tcp };
+    const recorded = { ...request, tcp };
     this.requests.push(recorded);
     const scriptedResponse = await script(recorded, this.requests.length);
     if (scriptedResponse === "no_response") return;
@@ -95,7 +114,7 @@ export class ScriptedServer {
       request.socket.destroy();
       return;
     }
-    response.writeHead(scriptedResponse.status, scriptedResponse.headers).end(scriptedResponse.body);
+    respond(scriptedResponse);
   }
 }
 
@@ -134,6 +153,33 @@ export function severalValues(...texts: string[]): ScriptedResponse {
     headers: { "X-Dynamo-Context": "of-all", "X-Dynamo-Owners": "2/3", "Content-Type": "application/json" },
     body: JSON.stringify({ siblings }),
   };
+}
+
+/** The form of docs/reference/http-api.md#binary-siblings, with the ETag "2". */
+export function binarySiblings(
+  texts: readonly string[],
+  context = "of-all",
+): ScriptedResponse & { body: Buffer } {
+  const sized = (lengthBytes: number, bytes: Buffer): Buffer => {
+    const length = Buffer.alloc(lengthBytes);
+    length.writeUIntBE(bytes.length, 0, lengthBytes);
+    return Buffer.concat([length, bytes]);
+  };
+  const [count, times] = [Buffer.alloc(4), Buffer.alloc(24)];
+  count.writeUInt32BE(texts.length);
+  times.writeDoubleBE(Date.parse("2026-01-02T03:04:05.678Z"));
+  const body = Buffer.concat([
+    Buffer.of(2, 3),
+    sized(2, Buffer.from('"2"')),
+    sized(2, Buffer.from(context)),
+    count,
+    ...texts.flatMap((text) => [
+      sized(2, Buffer.from("application/json")),
+      times,
+      sized(4, Buffer.from(text)),
+    ]),
+  ]);
+  return { status: 200, headers: { "Content-Type": BINARY_SIBLINGS_TYPE }, body };
 }
 
 export function noValue(context = "none"): ScriptedResponse {
