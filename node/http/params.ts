@@ -416,7 +416,7 @@ function invalidContext(name: string, reason: string): HttpError {
   return new HttpError(400, "invalid_context", `${name} ${reason}`);
 }
 
-export function parseContentType({ headers, rawHeaders }: RequestHeaders): string {
+export function parseContentType({ headers, rawHeaders = [] }: RequestHeaders): string {
   const type = headers["content-type"];
   if (type === undefined || type === "") return DEFAULT_CONTENT_TYPE;
   // Duplicate headers are joined with a comma, but a parameter in a single header may also contain one.
@@ -428,7 +428,8 @@ export function parseContentType({ headers, rawHeaders }: RequestHeaders): strin
 }
 
 interface RequestHeaders extends Pick<IncomingMessage, "headers"> {
-  readonly rawHeaders: readonly string[];
+  /** A stream has none, because it refuses every repeated header. */
+  readonly rawHeaders?: readonly string[];
 }
 
 /** `rawHeaders` alternates names and values. */

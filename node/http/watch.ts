@@ -87,7 +87,7 @@ export class WatchHandler {
     const bytes = watched.kind === "unchanged" ? 0 : watched.result.bytes;
     const untilMs = performance.now() + MEMORY_WAIT.maxMs;
     const trySend = (): boolean => {
-      if (ctx.request.socket.destroyed) throw new RequestAborted();
+      if (ctx.isAbandoned) throw new RequestAborted();
       // Together, the responses may be far larger than the budget, so each waits until earlier ones have been read.
       const mayWait = bytes >= LARGE_RESPONSE_BYTES && !this.#isStopped && performance.now() < untilMs;
       if (mayWait && admission.isUnderPressure) return false;
@@ -118,7 +118,7 @@ export class WatchHandler {
       start: () => changes.wait({ ...request, waitMs, read }),
       hasNews: (result) => hasNews(result, request.after),
     });
-    if (ctx.request.socket.destroyed) throw new RequestAborted();
+    if (ctx.isAbandoned) throw new RequestAborted();
     authorize(authenticate(ctx.request), "read", request.bucket);
     sendChanges(ctx, page, request);
   }

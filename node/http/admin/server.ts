@@ -12,7 +12,8 @@ import type { Authenticator } from "../../server/authenticator.ts";
 import { type HostPort, Listener } from "../../server/listener.ts";
 import { handleConnectionErrors, Connections, enableFairParsing, rejectRequest } from "../connections.ts";
 import { HttpError, overloaded } from "../errors.ts";
-import { RequestContext, type RequestContextDeps } from "../request-context.ts";
+import { PlainContext } from "../plain-context.ts";
+import type { RequestContextDeps } from "../request-context.ts";
 import {
   addErrorHandlers,
   addOpenApi,
@@ -144,7 +145,7 @@ export class AdminServer {
 
   /** Serves the key-value API to an administrator, within their bucket permissions. */
   #handleKvRequest(request: IncomingMessage, response: ServerResponse): void {
-    const ctx = new RequestContext(request, response, this.#requestDeps);
+    const ctx = new PlainContext(request, response, this.#requestDeps);
     // Unlike the other routes, a scan names its bucket in the query.
     const bucket = /^\/v1\/scan\?(?:[^&]*&)*bucket=([^&]{1,765})/.exec(request.url ?? "")?.[1];
     if (bucket !== undefined) addAuditDetails(response, { bucket });

@@ -6,7 +6,7 @@ import { defaultSettings } from "../../../node/core/settings.ts";
 import { handleBatch, isBatchRequest } from "../../../node/http/batch.ts";
 import { handleKv } from "../../../node/http/kv.ts";
 import { defaultHttpLimits, type HttpObserver } from "../../../node/http/limits.ts";
-import { type KvRequest, type KvResponse, RequestContext } from "../../../node/http/request-context.ts";
+import { type KvRequest, type Chunk, RequestContext } from "../../../node/http/request-context.ts";
 import { type JsonResponse, type RequestParts, toJsonResponse } from "../api/json-requests.ts";
 import { KeyClient, startNodes } from "./key-client.ts";
 import type { ScenarioCluster } from "../api/scenario.ts";
@@ -75,31 +75,33 @@ async function serve(
     "Content-Length": String(body.length),
     ...parts.headers,
   };
-  const head = {
+  const headers = Object.fromEntries(new Headers(sent));
+  const request = {
     method,
     url: `/v1/${target}`,
-    headers: Object.fromEntries(new Headers(sent)),
-    rawHeaders: [],
-  };
-  const request = { ...head, body, complete: true, socket: new PassThrough() } as unknown as KvRequest;
+    headers,
+    socket: new PassThrough(),
+  } as unknown as KvRequest;
   const received = { status: 0, headers: new Headers(), text: "" };
-  const write = (chunk: string | Uint8Array = "", encoding?: BufferEncoding): boolean => {
-    received.text += (
-      typeof chunk === "string" ? Buffer.from(chunk, encoding) : Buffer.from(chunk)
-    ).toString();
-    return true;
-  };
-  const writeHead = (status: number, headers: string[]): void => {
-    received.status = status;
-    for (let i = 0; i < headers.length; i += 2) received.headers.append(headers[i]!, headers[i + 1]!);
-  };
-  const response = {
-    writeHead,
-    write,
-    end: write,
-    writableEnded: true,
-    writableLength: 0,
-  } as unknown as KvResponse;
+  class VirtualContext extends RequestContext {
+    isAbandoned = false;
+    mayWait = true;
+    isGone = () => false;
+    alwaysWaits = false;
+    exceedsConnectionLimit = false;
+    readBody = () => body;
+    waitForTurn = () => undefined;
+    release = () => this.free();
+    abort() {}
+    end(status: number, pairs: string[], chunk: Chunk = "") {
+      this.endStreaming(status, pairs, [chunk].values());
+    }
+    endStreaming(status: number, pairs: string[], chunks: Iterator<Chunk>) {
+      received.status = status;
+      for (let i = 0; i < pairs.length; i += 2) received.headers.append(pairs[i]!, pairs[i + 1]!);
+      for (const chunk of Iterator.from(chunks)) received.text += Buffer.from(chunk).toString();
+    }
+  }
   const observer = {
     responded() {},
     shed() {},
@@ -119,6 +121,6 @@ async function serve(
     onFlushed: () => undefined,
   };
   const handle = isBatchRequest(request) ? handleBatch : handleKv;
-  await handle(new RequestContext(request, response, deps), ANONYMOUS, deps);
+  await handle(new VirtualContext(request, deps), ANONYMOUS, deps);
   return toJsonResponse(received, received.text);
 }

@@ -5,8 +5,6 @@ import { HttpHarness } from "../../../support/api/http-harness.ts";
 import { request, sendRequest } from "../../../support/api/raw-http.ts";
 
 const SHOP = `Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`;
-/** The fast path leaves a request with this header to Node's parser. */
-const PARSERS = { "the fast path": [], "Node's parser": ["TE: trailers"] };
 
 describe("client port: conditional requests", () => {
   let node: HttpHarness;
@@ -20,28 +18,27 @@ describe("client port: conditional requests", () => {
     node.access = new Access(rulesFor(["names", "names.doc"].map((name) => ({ name, permissions }))));
   };
 
-  for (const [parser, extra] of Object.entries(PARSERS))
-    it(`need the read permission, because they reveal the ETag, in ${parser}`, async () => {
-      const status = async (method: string, query: string, ...headers: string[]): Promise<number> => {
-        const body = method === "PUT" ? "v" : undefined;
-        const data = request(method, `/v1/kv/names/ada${query}`, [SHOP, ...extra, ...headers], body);
-        return (await sendRequest(node, data)).status;
-      };
-      const statuses = async (): Promise<number[]> => [
-        await status("PUT", ""),
-        await status("GET", "?consistent=true"),
-        await status("PUT", "", "If-None-Match: *"),
-        await status("DELETE", "", 'If-Match: "0123456789abcdef#0.1"'),
-      ];
-      grant("write");
-      expect(await statuses()).to.deep.equal([204, 403, 403, 403]);
-      grant("read");
-      expect(await statuses()).to.deep.equal([403, 200, 403, 403]);
-      const huge = request("PUT", "/v1/kv/names/ada", [SHOP, ...extra, "Content-Length: 99999999"]);
-      expect((await sendRequest(node, huge)).status, "before the size is checked").to.equal(403);
-      grant("read", "write");
-      expect(await statuses()).to.deep.equal([204, 200, 412, 412]);
-    });
+  it("need the read permission, because they reveal the ETag", async () => {
+    const status = async (method: string, query: string, ...headers: string[]): Promise<number> => {
+      const body = method === "PUT" ? "v" : undefined;
+      const data = request(method, `/v1/kv/names/ada${query}`, [SHOP, ...headers], body);
+      return (await sendRequest(node, data)).status;
+    };
+    const statuses = async (): Promise<number[]> => [
+      await status("PUT", ""),
+      await status("GET", "?consistent=true"),
+      await status("PUT", "", "If-None-Match: *"),
+      await status("DELETE", "", 'If-Match: "0123456789abcdef#0.1"'),
+    ];
+    grant("write");
+    expect(await statuses()).to.deep.equal([204, 403, 403, 403]);
+    grant("read");
+    expect(await statuses()).to.deep.equal([403, 200, 403, 403]);
+    const huge = request("PUT", "/v1/kv/names/ada", [SHOP, "Content-Length: 99999999"]);
+    expect((await sendRequest(node, huge)).status, "before the size is checked").to.equal(403);
+    grant("read", "write");
+    expect(await statuses()).to.deep.equal([204, 200, 412, 412]);
+  });
 
   it("refuse an ETag that no node can have issued, unless a proxy has only appended its encoding", async () => {
     grant("read", "write");

@@ -374,12 +374,10 @@ describe("client port", () => {
       new RawConnection(harness),
       new RawConnection(harness),
     ];
-    // The first request attaches Node's parser, and the second returns the connection to the fast path.
-    for (const connection of [idle, watching])
-      for (const path of ["/v1/time", "/v1/kv/b/shed"]) {
-        connection.write(request("GET", path));
-        await connection.readResponse();
-      }
+    for (const connection of [idle, watching]) {
+      connection.write(request("GET", "/v1/kv/b/shed"));
+      await connection.readResponse();
+    }
     const put = request("PUT", "/v1/kv/b/shed", [], "value");
     await send(put);
     const etag = (await send(request("GET", "/v1/kv/b/shed"))).headers.get("etag")!;

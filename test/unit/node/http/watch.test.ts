@@ -8,8 +8,6 @@ import { errorCode, RawConnection, request, sendRequest } from "../../../support
 
 const KEY = "/v1/kv/config/flags";
 const SHOP = `Authorization: Basic ${btoa(`shop:${PASSWORD}`)}`;
-/** The fast path leaves a request with this header to Node's parser. */
-const PARSERS = { "the fast path": [], "Node's parser": ["TE: trailers"] };
 
 describe("client port: watches", () => {
   let node: HttpHarness;
@@ -44,53 +42,48 @@ describe("client port: watches", () => {
     return connection;
   }
 
-  for (const [parser, headers] of Object.entries(PARSERS))
-    describe(`on ${parser}`, () => {
-      it("respond to a put and to a delete like a GET, and at once if the ETag is outdated", async () => {
-        await start();
-        const connection = await watch(headers);
-        await put();
-        const created = await connection.readResponse();
-        expect([created.status, created.body.toString()]).to.deep.equal([200, "on"]);
-        connection.write(watchRequest(headers));
-        expect((await connection.readResponse()).status).to.equal(200);
-        const second = await watch(headers, created.headers.get("etag"));
-        await sendRequest(node, request("DELETE", KEY));
-        expect(errorCode(await second.readResponse())).to.equal("key_not_found");
-      });
-
-      it("outlast the idle timeouts of the connection, and end with 304", async () => {
-        await start({ responseIdleTimeoutMs: 50, pressureIdleTimeoutMs: 51 });
-        const connection = open(watchRequest(headers, 300));
-        const { status, headers: responseHeaders } = await connection.readResponse();
-        expect([status, responseHeaders.get("etag")]).to.deep.equal([304, 'W/"none"']);
-      });
-
-      it("end when the client sends another request, finishes sending or resets the connection", async () => {
-        await start();
-        const [pipelining, ending, resetting] = [
-          await watch(headers),
-          await watch(headers),
-          await watch(headers),
-        ];
-        pipelining.write(request("PUT", "/v1/kv/config/other", [], "v"));
-        ending.socket.end();
-        resetting.socket.resetAndDestroy();
-        expect((await pipelining.readResponse()).status).to.equal(304);
-        expect((await pipelining.readResponse()).status).to.equal(204);
-        expect((await ending.readResponse()).status).to.equal(304);
-        await until(() => node.watches.counts().waiting === 0);
-      });
-
-      it("end with 304 when the node stops", async () => {
-        await start();
-        const connection = await watch(headers);
-        const stopped = node.server.stop(60_000);
-        const { status, headers: responseHeaders } = await connection.readResponse();
-        expect([status, responseHeaders.get("connection")]).to.deep.equal([304, "close"]);
-        await stopped;
-      });
+  describe("on one connection", () => {
+    it("respond to a put and to a delete like a GET, and at once if the ETag is outdated", async () => {
+      await start();
+      const connection = await watch();
+      await put();
+      const created = await connection.readResponse();
+      expect([created.status, created.body.toString()]).to.deep.equal([200, "on"]);
+      connection.write(watchRequest());
+      expect((await connection.readResponse()).status).to.equal(200);
+      const second = await watch([], created.headers.get("etag"));
+      await sendRequest(node, request("DELETE", KEY));
+      expect(errorCode(await second.readResponse())).to.equal("key_not_found");
     });
+
+    it("outlast the idle timeouts of the connection, and end with 304", async () => {
+      await start({ responseIdleTimeoutMs: 50, pressureIdleTimeoutMs: 51 });
+      const connection = open(watchRequest([], 300));
+      const { status, headers: responseHeaders } = await connection.readResponse();
+      expect([status, responseHeaders.get("etag")]).to.deep.equal([304, 'W/"none"']);
+    });
+
+    it("end when the client sends another request, finishes sending or resets the connection", async () => {
+      await start();
+      const [pipelining, ending, resetting] = [await watch(), await watch(), await watch()];
+      pipelining.write(request("PUT", "/v1/kv/config/other", [], "v"));
+      ending.socket.end();
+      resetting.socket.resetAndDestroy();
+      expect((await pipelining.readResponse()).status).to.equal(304);
+      expect((await pipelining.readResponse()).status).to.equal(204);
+      expect((await ending.readResponse()).status).to.equal(304);
+      await until(() => node.watches.counts().waiting === 0);
+    });
+
+    it("end with 304 when the node stops", async () => {
+      await start();
+      const connection = await watch();
+      const stopped = node.server.stop(60_000);
+      const { status, headers: responseHeaders } = await connection.readResponse();
+      expect([status, responseHeaders.get("connection")]).to.deep.equal([304, "close"]);
+      await stopped;
+    });
+  });
 
   it("do not wait in a pipeline", async () => {
     await start();

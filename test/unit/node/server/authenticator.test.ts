@@ -29,10 +29,8 @@ const batch = (...buckets: string[]): string =>
 
 /** Every kind of request to the client port. `headers` are additional header lines. */
 const REQUEST_KINDS: Readonly<Record<string, (headers: string[]) => string>> = {
-  "a fast-path get": (headers) => request("GET", "/v1/kv/other/a", headers),
-  "a fast-path put": (headers) => request("PUT", "/v1/kv/other/a", headers, "v"),
-  "a get that Node's parser reads": (headers) =>
-    request("GET", "/v1/kv/other/a", ["TE: trailers", ...headers]),
+  "a get": (headers) => request("GET", "/v1/kv/other/a", headers),
+  "a put": (headers) => request("PUT", "/v1/kv/other/a", headers, "v"),
   "a HEAD request": (headers) => request("HEAD", "/v1/kv/other/a", headers),
   "a delete": (headers) => request("DELETE", "/v1/kv/other/a", headers),
   "a renewal": (headers) => request("PATCH", "/v1/kv/other/a?ttl_s=9", headers),
