@@ -39,6 +39,8 @@ class Scene {
   readonly held: Held[] = [];
   /** While this returns true, a request is held, whatever its key. */
   holds = (_request: RecordedRequest, _server: ScriptedServer): boolean => false;
+  /** If it is set, a request with another Authorization gets a 401. */
+  login: string | undefined;
   client: Omit<Command, "call">;
   readonly #driver: Driver;
 
@@ -95,6 +97,8 @@ class Scene {
   }
 
   #serve(request: RecordedRequest, server: ScriptedServer): ScriptedResponse | Promise<ScriptedResponse> {
+    if (this.login !== undefined && request.headers.authorization !== this.login)
+      return errorResponse(401, { code: "unauthenticated" });
     const key = keyOf(request);
     const isHeld =
       this.holds(request, server) || (key.startsWith("held") && this.requestsFor(key).length === 1);
@@ -210,10 +214,9 @@ export function describeStreams(commandLine: string): void {
           await scene.ok("get");
           for (const password of ["second", "third"]) {
             bind({ password });
-            await until(`the ${password} password is used`, async () => {
-              await scene.ok("get");
-              return requests.at(-1)!.headers.authorization === login(password);
-            });
+            // A client need not read the password again before the old one is refused.
+            scene.login = login(password);
+            await scene.ok("get");
             expect(requests.at(-1)!.call, "on a stream").to.not.equal(undefined);
           }
           await until("the old stream is closed", () => streams.accepted[0]!.isEnded);
