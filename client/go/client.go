@@ -6,12 +6,16 @@
 //
 // A call is retried on other nodes until its timeout, and the nodes treat all attempts of a write as one write. So do
 // not wrap calls in retries of your own, except with [Repeat]. A failed call returns an [*Error].
+//
+// Concurrent calls share one WebSocket to each node. A busy node limits how many it takes, and the others wait in the
+// client. Give them a context with a deadline, so that an overload fails some early and leaves time for the rest.
 package dynamokv
 
 import (
 	"cmp"
 	"errors"
 	"math/rand/v2"
+	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -43,6 +47,9 @@ type Config struct {
 	// Endpoints. It has no effect if an endpoint has a path, or with a User but no https endpoint. If it is nil, routing
 	// is on only with a binding that asks for it, and only if you keep that binding's Endpoints.
 	Routing *bool
+	// DisableStream sends every call as a plain HTTP request. By default, the calls for keys share one WebSocket to each
+	// node, which is much faster, and lets a busy node hold them back. Where a proxy refuses that, they are plain anyway.
+	DisableStream bool
 
 	// Encoders skip an unexported field, and fmt prints only the address of a string, wherever the Config is nested.
 	password *string
@@ -59,6 +66,9 @@ func (c *Config) SetPassword(password string) { c.password = &password }
 // A Client is safe for concurrent use. Create one, and share it among all goroutines.
 type Client struct {
 	timeout  time.Duration
+	caFile   string
+	streams  bool // Whether it uses them.
+	burst    burst
 	binding  string
 	login    atomic.Pointer[login] // Unlike a plain field, fmt does not show what it points to.
 	lanes    [laneCount]*lane
@@ -69,6 +79,12 @@ type Client struct {
 }
 
 type login struct{ user, password string }
+
+func (l login) authorize(request *http.Request) {
+	if l.user != "" {
+		request.SetBasicAuth(l.user, l.password)
+	}
+}
 
 // New returns a client, which opens its connections on first use.
 func New(config Config) (*Client, error) {
@@ -90,7 +106,7 @@ func New(config Config) (*Client, error) {
 	if _, err := loadCAs(config.CAFile); err != nil {
 		return nil, invalid("%v", err)
 	}
-	c := &Client{timeout: config.Timeout, binding: config.binding}
+	c := &Client{timeout: config.Timeout, binding: config.binding, caFile: config.CAFile, streams: !config.DisableStream}
 	c.lanes = [...]*lane{
 		plainLane: newLane(cmp.Or(config.MaxConcurrency, defaultConcurrency)),
 		leaseLane: newLane(defaultConcurrency),
@@ -98,20 +114,21 @@ func New(config Config) (*Client, error) {
 	}
 	c.login.Store(&login{config.User, *cmp.Or(config.password, new(string))})
 	c.pool.next = rand.N(len(config.Endpoints))
+	c.pool.current = c.pool.next
 	for i, address := range config.Endpoints {
 		url, err := parseEndpoint(address, config.CAFile != "")
 		if err != nil {
 			return nil, invalid("endpoint %d %v", i+1, err)
 		}
-		e := &endpoint{url: url}
+		e := c.newEndpoint(url)
 		for kind, lane := range c.lanes {
-			e.transports[kind] = newTransport(config.CAFile, lane.limit)
+			e.transports[kind] = newTransport(config.CAFile, lane.currentLimit())
 		}
 		c.pool.endpoints = append(c.pool.endpoints, e)
 	}
 	routes := config.foundRouting && strings.Join(config.Endpoints, ",") == config.foundEndpoints
 	if *cmp.Or(config.Routing, &routes) {
-		c.router = newRouter(c, config.CAFile)
+		c.router = newRouter(c)
 	}
 	return c, nil
 }
@@ -268,12 +285,13 @@ func checkText(directory string, names ...string) error {
 	return nil
 }
 
-// Close closes the idle connections. It does not interrupt calls, watches or leases: cancel their contexts for that.
+// Close closes the idle connections, and each stream after its last response. It does not interrupt calls, watches or
+// leases: cancel their contexts for that.
 func (c *Client) Close() {
 	if c.router != nil {
 		c.router.close()
 	}
 	for _, e := range c.pool.endpoints {
-		e.closeIdleConnections()
+		e.close()
 	}
 }

@@ -25,7 +25,7 @@ type Error struct {
 	//   - unreachable: no connection could be established
 	//   - connection_lost: the connection closed before the response was complete
 	//   - timeout: the client's timeout or the context's deadline has passed
-	//   - client_busy: the call has waited too long in the client's queue, and was not sent
+	//   - client_busy: the call has waited too long in a queue of the client, also for its deadline, and was not sent
 	//   - aborted: the context was canceled
 	//   - server_error: a 5xx status that is not from a node, but perhaps from a proxy
 	//   - invalid_response: any other response that is not from a node

@@ -1,3 +1,5 @@
 module dynamokv.io/client/go
 
 go 1.27.0
+
+require github.com/coder/websocket v1.8.15

@@ -46,35 +46,84 @@ func (c *Client) Do(request *http.Request) (*http.Response, error) {
 		return nil, invalid("omit %s: the client chooses the ID, and does the retries", requestIDHeader)
 	}
 	call.timeout, _ = time.ParseDuration(call.query.Get("timeout_ms") + "ms")
+	call.query.Del("timeout_ms")
 	call.wait, _ = time.ParseDuration(call.query.Get("wait_ms") + "ms")
 	if call.wait > 0 {
 		call.lane = watchLane
 	}
 	// A proxy's login page has no request ID.
 	call.accepts = func(r *response) bool {
-		return (r.StatusCode <= 300 || r.StatusCode == http.StatusNotModified) && r.Header.Get(requestIDHeader) != ""
+		return (r.status <= 300 || r.status == http.StatusNotModified) && r.header(requestIDHeader) != ""
 	}
 	r, err := c.send(request.Context(), call)
 	if err != nil {
 		return nil, err
 	}
-	r.Body = io.NopCloser(bytes.NewReader(r.body))
-	return r.Response, nil
+	r.plain.Body = io.NopCloser(bytes.NewReader(r.body))
+	return r.plain, nil
 }
 
 // A response has been read entirely, so that the timeout covers it and its connection is free again.
 type response struct {
-	*http.Response
-	body []byte
+	status int
+	body   []byte
+	plain  *http.Response // It is nil if the response has come on a stream.
+	head   string         // The lines of its headers in that case.
 }
 
-// exchange sends one request, and sends it again only if its password has been rotated.
-func (c *Client) exchange(ctx context.Context, call *call, e *endpoint, timeout time.Duration) (*response, *Error) {
-	query := url.Values{}
-	maps.Copy(query, call.query)
+func (r *response) header(name string) string {
+	if r.plain != nil {
+		return r.plain.Header.Get(name)
+	}
+	return findHeader(r.head, name)
+}
+
+// exchange sends one request, and sends it again only if its password has been rotated. It gives up at the time until,
+// which a watch's wait delays.
+func (c *Client) exchange(ctx context.Context, call *call, e *endpoint, until time.Time) (*response, *Error) {
+	started := time.Now()
 	// The node gets a little less time, so that its error arrives and says whether the write may have been applied.
-	query.Set("timeout_ms", fmt.Sprint(max(1, timeout.Milliseconds()*95/100)))
-	limited, cancel := context.WithTimeout(ctx, timeout+call.wait)
+	target := call.path + "?timeout_ms=" + strconv.FormatInt(max(1, until.Sub(started).Milliseconds()*95/100), 10)
+	if len(call.query) > 0 {
+		target += "&" + call.query.Encode()
+	}
+	until = until.Add(call.wait)
+	for sent, isRotated := started, false; ; sent, isRotated = time.Now(), true {
+		login := *c.login.Load()
+		r, isSent, err := (*response)(nil), false, errNoStream
+		if call.isStreamed {
+			r, isSent, err = e.streamer.roundTrip(ctx, call, target, login, until)
+		}
+		if err == errNoStream {
+			r, isSent, err = e.roundTrip(ctx, call, target, login, until)
+		}
+		if err != nil {
+			failed := transportError(ctx, e, err, isSent, until)
+			failed.MaybeApplied = call.writes() && isSent
+			if failed.Code == "timeout" && ctx.Err() == nil && e.lastAnswer().Before(started) {
+				// The idle connections may lead to the same frozen node. One that answers other requests is only busy.
+				e.closeIdleConnections()
+			}
+			return nil, failed
+		}
+		e.recordAnswer()
+		if text := r.header("X-Dynamo-Time-Ms"); text != "" {
+			if ms, err := strconv.ParseInt(text, 10, 64); err == nil {
+				c.clock.record(time.UnixMilli(ms), sent)
+			}
+		}
+		if (call.accepts == nil && r.status == http.StatusNoContent) || (call.accepts != nil && call.accepts(r)) {
+			return r, nil
+		}
+		if r.status != http.StatusUnauthorized || isRotated || !c.reloadLogin(login) {
+			return nil, responseError(call, e, r)
+		}
+	}
+}
+
+// roundTrip sends the call as a plain request, and reports whether it has got a connection.
+func (e *endpoint) roundTrip(ctx context.Context, call *call, target string, login login, until time.Time) (*response, bool, error) {
+	limited, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
 	// net/http asks for a second connection only for a read, or if it has written nothing to the first.
 	var isSent atomic.Bool
@@ -83,56 +132,32 @@ func (c *Client) exchange(ctx context.Context, call *call, e *endpoint, timeout 
 		GetConn: func(string) { isSent.Store(false) },
 		GotConn: func(httptrace.GotConnInfo) { isSent.Store(true) },
 	})
-	responses := e.responses.Load()
-	for isRotated := false; ; isRotated = true {
-		request, err := http.NewRequestWithContext(traced, call.method, e.url+call.path+"?"+query.Encode(), bytes.NewReader(call.body))
-		if err != nil {
-			return nil, invalid("%v", err)
-		}
-		login, sent := *c.login.Load(), time.Now()
-		setHeaders(request, call, login)
-		r, err := roundTrip(e.transports[call.lane], request)
-		if err != nil {
-			failed := transportError(limited, e, err, isSent.Load())
-			failed.MaybeApplied = call.writes() && isSent.Load()
-			if failed.Code == "timeout" && ctx.Err() == nil && e.responses.Load() == responses {
-				// The idle connections may lead to the same frozen node. One that answers other requests is only busy.
-				e.closeIdleConnections()
-			}
-			return nil, failed
-		}
-		e.responses.Add(1)
-		if ms, err := strconv.ParseInt(r.Header.Get("X-Dynamo-Time-Ms"), 10, 64); err == nil {
-			c.clock.record(time.UnixMilli(ms), sent)
-		}
-		if (call.accepts == nil && r.StatusCode == http.StatusNoContent) || (call.accepts != nil && call.accepts(r)) {
-			return r, nil
-		}
-		if r.StatusCode != http.StatusUnauthorized || isRotated || !c.reloadLogin(login) {
-			return nil, responseError(call, e, r)
-		}
-		isSent.Store(false)
+	request, err := http.NewRequestWithContext(traced, call.method, e.url+target, bytes.NewReader(call.body))
+	if err != nil {
+		return nil, false, invalid("%v", err)
 	}
-}
-
-func setHeaders(request *http.Request, call *call, login login) {
 	maps.Copy(request.Header, call.header)
 	// With either of these, net/http would resend a write by itself.
 	request.Header.Del("Idempotency-Key")
 	request.Header.Del("X-Idempotency-Key")
-	if login.user != "" {
-		request.SetBasicAuth(login.user, login.password)
+	call.eachOwnHeader(request.Header.Set)
+	login.authorize(request)
+	r, err := roundTrip(e.transports[call.lane], request)
+	return r, isSent.Load(), err
+}
+
+// eachOwnHeader yields the headers that the client adds to the present attempt, apart from the credentials.
+func (c *call) eachOwnHeader(yield func(name, value string)) {
+	if c.clusterID != "" {
+		yield("X-Dynamo-Cluster", c.clusterID)
 	}
-	if call.clusterID != "" {
-		request.Header.Set("X-Dynamo-Cluster", call.clusterID)
+	if c.id != "" {
+		yield(requestIDHeader, c.id)
 	}
-	if call.id != "" {
-		request.Header.Set(requestIDHeader, call.id)
-	}
-	if call.isStamped() {
-		request.Header.Set("X-Dynamo-Attempt", strconv.Itoa(call.attempt))
-		if !call.firstSent.IsZero() {
-			request.Header.Set("X-Dynamo-First-Sent-Ms", unixMs(call.firstSent))
+	if c.isStamped() {
+		yield("X-Dynamo-Attempt", strconv.Itoa(c.attempt))
+		if !c.firstSent.IsZero() {
+			yield("X-Dynamo-First-Sent-Ms", unixMs(c.firstSent))
 		}
 	}
 }
@@ -145,21 +170,28 @@ func roundTrip(transport *http.Transport, request *http.Request) (*response, err
 	}
 	defer r.Body.Close()
 	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, maxResponseBytes))
-	return &response{r, body}, err
+	return &response{status: r.StatusCode, body: body, plain: r}, err
 }
 
-func transportError(ctx context.Context, e *endpoint, err error, isSent bool) *Error {
+func transportError(ctx context.Context, e *endpoint, err error, isSent bool, until time.Time) *Error {
+	if refused, ok := err.(*Error); ok {
+		return refused
+	}
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
 		return &Error{Code: "aborted", Message: "canceled by the caller", cause: ctx.Err()}
-	case ctx.Err() != nil:
-		return &Error{Code: "timeout", Message: e.url + " did not respond in time", Retriable: true, cause: ctx.Err()}
+	case ctx.Err() != nil || !time.Now().Before(until):
+		return e.timeoutError()
 	case errors.As(err, new(*http.MaxBytesError)):
 		return failure("invalid_response", "the response from %s is over %d MiB; is it a DynamoKV node?", e.url, maxResponseBytes>>20)
 	case !isSent:
 		return &Error{Code: "unreachable", Message: fmt.Sprintf("cannot connect to %s: %v", e.url, err), Retriable: true, cause: err}
 	}
 	return &Error{Code: "connection_lost", Message: fmt.Sprintf("no complete response from %s: %v", e.url, err), Retriable: true, cause: err}
+}
+
+func (e *endpoint) timeoutError() *Error {
+	return &Error{Code: "timeout", Message: e.url + " did not respond in time", Retriable: true, cause: context.DeadlineExceeded}
 }
 
 func responseError(call *call, e *endpoint, r *response) *Error {
@@ -169,7 +201,7 @@ func responseError(call *call, e *endpoint, r *response) *Error {
 			MaybeApplied  *bool
 		}
 	}
-	status := r.StatusCode
+	status := r.status
 	err := failure("invalid_response", "%s returned an unexpected response with status %d; is it a DynamoKV node?", e.url, status)
 	// A 5xx status that does not say otherwise may come from a proxy, after the node has accepted the write.
 	maybeApplied := status >= 500
@@ -181,15 +213,15 @@ func responseError(call *call, e *endpoint, r *response) *Error {
 		}
 	case status >= 500:
 		err.Code = "server_error"
-	case status == http.StatusNotFound && call.method == http.MethodHead && r.Header.Get("X-Dynamo-Owners") != "":
+	case status == http.StatusNotFound && call.method == http.MethodHead && r.header("X-Dynamo-Owners") != "":
 		// The response to a HEAD has no body, but only a node counts the owners of a key.
 		err = failure("key_not_found", "the key has no value")
 	}
 	err.Status, err.MaybeApplied = status, call.writes() && maybeApplied
 	err.Retriable = status >= 500 || status == http.StatusTooManyRequests || err.Code == "stamp_refused"
-	err.retryAfter, _ = time.ParseDuration(r.Header.Get("Retry-After") + "s")
+	err.retryAfter, _ = time.ParseDuration(r.header("Retry-After") + "s")
 	if err.Code == "precondition_failed" {
-		err.ETag = r.Header.Get("ETag")
+		err.ETag = r.header("ETag")
 	}
 	return err
 }

@@ -71,7 +71,7 @@ func (c *Client) fetchKeys(ctx context.Context, bucket, after string, options []
 	}
 	call.accepts = func(r *response) bool {
 		page = keyPage{}
-		return r.StatusCode == http.StatusOK && json.Unmarshal(r.body, &page) == nil && page.Keys != nil
+		return r.status == http.StatusOK && json.Unmarshal(r.body, &page) == nil && page.Keys != nil
 	}
 	_, err = c.send(ctx, call)
 	return page, err

@@ -22,14 +22,14 @@ const (
 // A lane has the queue (rule 11 of the client contract) and the retry budget (rule 8) of one kind of call. Each endpoint
 // has separate connections for it.
 type lane struct {
-	queue
+	*queue
 	mutex  sync.Mutex
 	tokens float64
 }
 
 // newLane takes 0 for no limit.
 func newLane(maxConcurrency int) *lane {
-	return &lane{queue: queue{limit: maxConcurrency, writes: map[string]int{}}, tokens: maxTokens}
+	return &lane{queue: newQueue(maxConcurrency), tokens: maxTokens}
 }
 
 func (l *lane) addTokens(n float64) {

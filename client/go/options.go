@@ -150,7 +150,11 @@ func newCall(method, bucket, key, accepted string, options []Option) (*call, err
 	if bucket == "" || key == "" {
 		return nil, invalid("the bucket and the key must not be empty")
 	}
-	return newCallTo(method, "/v1/kv/"+escape(bucket)+"/"+escape(key), accepted, options)
+	c, err := newCallTo(method, "/v1/kv/"+escape(bucket)+"/"+escape(key), accepted, options)
+	if err == nil {
+		c.isStreamed = true
+	}
+	return c, err
 }
 
 func newCallTo(method, path, accepted string, options []Option) (*call, error) {

@@ -1,12 +1,14 @@
 package dynamokv
 
-// This file implements rule 11 of docs/reference/client-contract.md.
+// This file implements rules 11 and 25 of docs/reference/client-contract.md.
 
 import (
 	"container/list"
 	"context"
 	"errors"
+	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -16,25 +18,56 @@ const (
 	standing = 100 * time.Millisecond
 	// In a standing queue, one of this many turns still goes to the oldest call, so that none starves.
 	oldestEvery = 4
-	// How long the queue remembers that a call has given up.
+	// How long the queue remembers that a call has given up, or was stale.
 	patienceMemory = time.Second
 	// How often the queue looks again while it keeps a slot free, because time alone ends a call's lateness.
 	recheckEvery = 100 * time.Millisecond
 )
 
-// A queue limits the calls in flight.
+// These are the causes of a client_busy.
+var (
+	errExpired = errors.New("the attempt's time has passed")
+	errStale   = errors.New("too little of its time was left")
+)
+
+// A queue limits the calls in flight, for a lane or for an endpoint's window.
 type queue struct {
-	limit int // It is 0 for no limit.
+	limit atomic.Int32 // It is 0 for no limit, and changes only with the mutex.
 
 	mutex       sync.Mutex
 	waiting     list.List      // Of *waiter, oldest first.
-	independent list.List      // Those that may overtake, because no write to their key was waiting when they arrived.
+	independent list.List      // Those that may overtake, which have no deadline, and found no write to their key waiting.
 	writes      map[string]int // How many of the waiting calls write each key.
 	recheck     *time.Timer    // It is nil unless one is pending.
 	running     int
 	turns       uint
 	gaveUp      time.Time     // When a call last gave up in the queue.
 	patience    time.Duration // How long that call had waited.
+	dropped     time.Time     // When a call was last stale.
+	excused     time.Time     // No call that has arrived before this is stale.
+}
+
+// newQueue takes 0 for no limit.
+func newQueue(limit int) *queue {
+	q := &queue{writes: map[string]int{}}
+	q.setLimit(limit)
+	return q
+}
+
+func (q *queue) currentLimit() int { return int(q.limit.Load()) }
+
+func (q *queue) setLimit(limit int) {
+	q.mutex.Lock()
+	defer q.mutex.Unlock()
+	q.limit.Store(int32(min(limit, math.MaxInt32)))
+	q.admit()
+}
+
+// excuseWaits keeps the calls that are waiting now from being stale. A frozen node has held them up, and no overload.
+func (q *queue) excuseWaits() {
+	q.mutex.Lock()
+	defer q.mutex.Unlock()
+	q.excused = time.Now()
 }
 
 type waiter struct {
@@ -43,45 +76,77 @@ type waiter struct {
 	independentPlace *list.Element // It is nil if the call may not overtake.
 	writtenKey       string        // The bucket and the key that it writes or renews, or else empty.
 	since            time.Time
+	waited           time.Duration // Before it came to this queue.
+	deadline         time.Time     // That of its context, or zero.
+	isStale          bool          // Whether its turn has come without a slot.
+	isExcused        bool
 	turns            uint // How many the queue had given when the call arrived. Calls that were queued at once share it.
 }
 
-// enter waits for the call's turn. Unless it fails, the call must leave.
-func (q *queue) enter(ctx context.Context, call *call) *Error {
-	w := q.add(call)
+// enter waits for the call's turn. Unless it fails, the call must leave. If there is an expiry, which may move to a later
+// time, the wait ends then with errExpired as its cause.
+func (q *queue) enter(ctx context.Context, call *call, expiry func() time.Time) *Error {
+	w := q.add(ctx, call)
 	if w == nil {
 		return nil
 	}
-	timer := time.NewTimer(queueTimeout)
+	tooLong := w.since.Add(queueTimeout - call.waited)
+	timeLeft := func() time.Duration {
+		if expiry == nil {
+			return time.Until(tooLong)
+		}
+		return min(time.Until(tooLong), time.Until(expiry()))
+	}
+	timer := time.NewTimer(timeLeft())
 	defer timer.Stop()
-	select {
-	case <-w.turn:
-		return nil
-	case <-timer.C:
-		q.giveUp(w)
-		busy := failure("client_busy", "the call was not sent within %v, because %d others were in flight; "+
-			"make fewer concurrent calls, or raise MaxConcurrency", queueTimeout, q.limit)
-		busy.Retriable = true
-		return busy
-	case <-ctx.Done():
-		q.giveUp(w)
-		return contextError(ctx, "the call was sent")
+	for {
+		select {
+		case <-w.turn:
+			if w.isStale {
+				return busy(errStale, "the call was not sent, because it had waited for others until %v", errStale)
+			}
+			if !w.isExcused {
+				call.waited += time.Since(w.since)
+			}
+			return nil
+		case <-timer.C:
+			if left := timeLeft(); left > 0 {
+				timer.Reset(left)
+				continue
+			}
+			q.giveUp(w)
+			if time.Now().Before(tooLong) {
+				return busy(errExpired, "%v", errExpired)
+			}
+			return busy(nil, "the call was not sent within %v, because %d others were in flight; "+
+				"make fewer concurrent calls, or raise MaxConcurrency if the nodes have time to spare", queueTimeout, q.currentLimit())
+		case <-ctx.Done():
+			q.giveUp(w)
+			return contextError(ctx, "the call was sent")
+		}
 	}
 }
 
+func busy(cause error, format string, args ...any) *Error {
+	err := failure("client_busy", format, args...)
+	err.Retriable, err.cause = true, cause
+	return err
+}
+
 // add returns nil if the call need not wait.
-func (q *queue) add(call *call) *waiter {
+func (q *queue) add(ctx context.Context, call *call) *waiter {
 	q.mutex.Lock()
 	defer q.mutex.Unlock()
-	if q.limit == 0 || (q.running < q.limit && q.waiting.Len() == 0) {
+	if q.hasRoom() && q.waiting.Len() == 0 {
 		q.running++
 		return nil
 	}
-	w := &waiter{turn: make(chan struct{}), since: time.Now(), turns: q.turns}
+	w := &waiter{turn: make(chan struct{}), since: time.Now(), waited: call.waited, turns: q.turns}
+	w.deadline, _ = ctx.Deadline()
 	// A call without a key, such as a listing, can read any key, so it never overtakes.
 	if names := pathOfKey.FindStringSubmatch(call.path); names != nil {
 		key := names[1] + "/" + names[2]
-		if q.writes[key] == 0 {
+		if q.writes[key] == 0 && w.deadline.IsZero() {
 			w.independentPlace = q.independent.PushBack(w)
 		}
 		if call.isStamped() {
@@ -103,8 +168,10 @@ func (q *queue) giveUp(w *waiter) {
 		return
 	}
 	// Its turn has come at the same time.
-	q.running--
-	q.admit()
+	if !w.isStale {
+		q.running--
+		q.admit()
+	}
 }
 
 func (q *queue) leave() {
@@ -135,9 +202,15 @@ func (q *queue) admitAgain() {
 	q.admit()
 }
 
+// hasRoom needs the mutex.
+func (q *queue) hasRoom() bool {
+	limit := q.currentLimit()
+	return limit == 0 || q.running < limit
+}
+
 // admit needs the mutex.
 func (q *queue) admit() {
-	for q.running < q.limit && q.waiting.Len() > 0 {
+	for q.hasRoom() && q.waiting.Len() > 0 {
 		w := q.next()
 		if w == nil {
 			if q.recheck == nil {
@@ -145,24 +218,43 @@ func (q *queue) admit() {
 			}
 			return
 		}
+		w.isExcused = w.since.Before(q.excused)
+		if w.isStale = q.isStale(w); w.isStale {
+			q.dropped = time.Now()
+		} else {
+			q.running++
+			q.turns++
+		}
 		q.remove(w)
-		q.running++
-		q.turns++
 		close(w.turn)
 	}
+}
+
+// isStale reports whether the call should leave its turn to a fresher one. It may wait for half of its time, which
+// absorbs a pause, and for a quarter once the overload has proved to last.
+func (q *queue) isStale(w *waiter) bool {
+	if w.deadline.IsZero() || w.isExcused || q.waiting.Back().Value.(*waiter).since.Sub(w.since) < standing {
+		return false
+	}
+	maxWait := (w.waited + w.deadline.Sub(w.since)) / 2
+	if time.Since(q.dropped) < patienceMemory {
+		maxWait /= 2
+	}
+	return w.waited+time.Since(w.since) > maxWait
 }
 
 // next returns nil if the slot should stay free for now.
 func (q *queue) next() *waiter {
 	oldest := q.waiting.Front().Value.(*waiter)
-	if q.independent.Len() == 0 {
+	// The other rules only guess what a deadline tells.
+	if q.independent.Len() == 0 || !oldest.deadline.IsZero() {
 		return oldest
 	}
 	newest := q.independent.Back().Value.(*waiter)
 	overtakes := time.Since(oldest.since) < queueTimeout/2 && time.Since(newest.since) < standing &&
 		newest.turns != oldest.turns && q.turns%oldestEvery != 0
 	switch {
-	case q.limit == 1 || newest.since.Sub(oldest.since) < standing:
+	case q.currentLimit() == 1 || newest.since.Sub(oldest.since) < standing:
 		// In a single burst, no call has more time left than the oldest.
 		return oldest
 	case overtakes && !q.isLate(newest):

@@ -7,13 +7,13 @@ import (
 	"context"
 	cryptorand "crypto/rand"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -42,8 +42,11 @@ type call struct {
 	wait         time.Duration        // The wait_ms of a watch, which does not count toward the timeout.
 	lane         laneKind
 	preferred    *endpoint // Is tried first, unless it has failed.
+	isStreamed   bool      // Whether its attempts use a stream where they can. If send finds a reason against it, it clears this.
 
 	id           string
+	deadline     time.Time     // That of the timeout or the context, whichever is earlier.
+	waited       time.Duration // Its time in queues so far.
 	attempt      int
 	firstSent    time.Time
 	maybeApplied bool
@@ -69,16 +72,14 @@ func (c *call) writes() bool {
 // send makes the attempts of a call. Its error is an *Error.
 func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 	call.id, call.attempt = cmp.Or(call.id, newID()), max(1, call.attempt)
+	call.isStreamed = call.isStreamed && c.streams && call.lane == plainLane && len(call.body) <= maxFrameBodyBytes
 	lane := c.lanes[call.lane]
-	if err := lane.enter(ctx, call); err != nil {
+	if err := lane.enter(ctx, call, nil); err != nil {
 		return nil, call.failedWith(err)
 	}
 	defer lane.leave()
-	timeout := cmp.Or(call.timeout, c.timeout)
-	if deadline, ok := ctx.Deadline(); ok {
-		timeout = min(timeout, time.Until(deadline))
-	}
-	deadline, margin := time.Now().Add(timeout), min(minAttempt, timeout/10)
+	call.deadline = within(ctx, time.Now().Add(cmp.Or(call.timeout, c.timeout)))
+	margin := min(minAttempt, time.Until(call.deadline)/10)
 	lane.addTokens(tokensPerCall)
 
 	var tried, failing []*endpoint // failing has those that returned a node error.
@@ -91,15 +92,16 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 		}
 		var e *endpoint
 		if call.clusterID = ""; to != nil {
-			e, call.clusterID = c.pool.use(to.endpoint), to.clusterID
+			e, call.clusterID = c.pool.use(call, to.endpoint), to.clusterID
 		} else {
-			e = c.pool.pick(call.preferred, tried)
+			e = c.pool.pick(call, tried)
 		}
 		started := time.Now()
-		r, err := c.attempt(ctx, call, e, deadline, retry == maxRetries)
-		deadline = deadline.Add(min(call.wait, time.Since(started)))
-		wasSuspect := c.pool.record(e, err, ctx.Err() != nil)
-		fallsBack := to != nil && c.router.finish(to, err, ctx.Err() != nil)
+		r, err := c.attempt(ctx, call, e, retry == maxRetries)
+		call.deadline = call.deadline.Add(min(call.wait, time.Since(started)))
+		isAbandoned := err != nil && (ctx.Err() != nil || err.Code == "client_busy")
+		wasSuspect := c.pool.record(call, e, err, isAbandoned)
+		fallsBack := to != nil && c.router.finish(to, err, isAbandoned)
 		if err == nil || (err.Status != 0 && !err.Retriable) {
 			// The call was served, so its earlier errors were those of single nodes, and not of the cluster (rules 7, 8).
 			c.pool.blame(failing, e)
@@ -109,8 +111,11 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 			call.servedBy = e
 			return r, nil
 		}
+		if err.Code == "timeout" && e.isStalled() {
+			lane.excuseWaits()
+		}
 		isRefused := err.Code == "stamp_refused"
-		if isRefused && call.attempt == 1 && restamps < maxRestamps && time.Until(deadline) > margin {
+		if isRefused && call.attempt == 1 && restamps < maxRestamps && time.Until(call.deadline) > margin {
 			restamps++
 			continue
 		}
@@ -119,18 +124,18 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 		}
 		call.maybeApplied = (call.maybeApplied || err.MaybeApplied) && !err.settlesAllAttempts()
 		attempts++
-		if fallsBack && time.Until(deadline) > margin && (err.Code != "overloaded" || lane.takeToken()) {
+		if fallsBack && time.Until(call.deadline) > margin && (err.Code != "overloaded" || lane.takeToken()) {
 			continue
 		}
-		// A node's error says more than another node being down.
-		if err.Code != "unreachable" || last == nil || last.Status == 0 {
+		// A node's error says more than another node being down. Only a call that was never sent is client_busy.
+		if last == nil || (err.Code != "client_busy" && (err.Code != "unreachable" || last.Status == 0)) {
 			last = err
 		}
 		tried = append(slices.DeleteFunc(tried, func(each *endpoint) bool { return each == e }), e)
 		hasRetries := retry < maxRetries
 		isQuick := len(c.pool.endpoints) == 1 && err.isNodeError() && quick < quickRetries
 		pause := c.retryDelay(err, retry, len(tried), isQuick)
-		counts := !isQuick || quick == 0
+		counts := (!isQuick || quick == 0) && !errors.Is(err, errCutOff)
 		if isQuick {
 			quick++
 		}
@@ -138,8 +143,8 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 			retry++
 		}
 		isFree := !counts || err.isUnavailable() || (wasSuspect && !err.isOverload() && c.pool.hasHealthy(tried))
-		if err.Retriable && !isRefused && ctx.Err() == nil && hasRetries &&
-			time.Until(deadline)-pause > margin && (isFree || lane.takeToken()) {
+		if err.Retriable && !isRefused && !isAbandoned && hasRetries &&
+			time.Until(call.deadline)-pause > margin && (isFree || lane.takeToken()) {
 			if err.isNodeError() && !err.isUnavailable() {
 				failing = append(failing, e)
 				if !isFree {
@@ -147,7 +152,7 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 				}
 			}
 			// On a busy machine, the pause can take much longer than requested.
-			if sleep(ctx, pause); time.Until(deadline) > margin {
+			if sleep(ctx, pause); time.Until(call.deadline) > margin {
 				continue
 			}
 		}
@@ -164,19 +169,31 @@ func (c *call) failedWith(err *Error) *Error {
 	return err
 }
 
-// attempt stamps a write that no node can have executed yet (rule 3), and sends the call once.
-func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, deadline time.Time, isLast bool) (*response, *Error) {
-	share := func() time.Duration {
-		left := max(time.Until(deadline), time.Millisecond)
-		if isLast {
-			return left
+// within returns t, or the context's deadline if that is earlier.
+func within(ctx context.Context, t time.Time) time.Time {
+	if deadline, ok := ctx.Deadline(); ok && deadline.Before(t) {
+		return deadline
+	}
+	return t
+}
+
+// attempt waits for the endpoint's window, stamps a write that no node can have executed yet (rule 3), and sends the
+// call once.
+func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, isLast bool) (*response, *Error) {
+	until := write.attemptEnd(time.Now(), isLast)
+	if write.isStreamed {
+		var err *Error
+		if until, err = e.enterWindow(ctx, write, isLast); err != nil {
+			return nil, err
 		}
-		return max(min(left, minAttempt), min(left*3/4, shortAttempt), left/2)
+		defer e.streamer.window.leave()
 	}
 	if write.isStamped() && write.attempt == 1 {
 		for i := 0; i < 2 && c.clock.needsSample(); i++ {
-			ask := &call{method: http.MethodGet, path: "/v1/time", accepts: isOK, lane: write.lane, clusterID: write.clusterID}
-			_, err := c.exchange(ctx, ask, e, share())
+			ask := &call{method: http.MethodGet, path: "/v1/time", accepts: isOK, lane: write.lane, clusterID: write.clusterID,
+				isStreamed: write.isStreamed}
+			_, err := c.exchange(ctx, ask, e, until)
+			until = write.attemptEnd(time.Now(), isLast)
 			// A retriable error would have hit the write too. After any other, such as a proxy's refusal, it goes ahead.
 			if err != nil && err.Retriable {
 				return nil, err
@@ -186,8 +203,43 @@ func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, deadline
 		}
 		write.firstSent = c.clock.now()
 	}
-	return c.exchange(ctx, write, e, share())
+	return c.exchange(ctx, write, e, until)
 }
+
+// attemptEnd returns when an attempt that begins at start is given up (rules 5 and 27).
+func (c *call) attemptEnd(start time.Time, isLast bool) time.Time {
+	left := max(c.deadline.Sub(start), time.Millisecond)
+	share := left
+	if !isLast {
+		share = max(min(left, minAttempt), min(left*3/4, shortAttempt), left/2)
+	}
+	if c.isStreamed {
+		share = min(share, left/10*9)
+	}
+	return start.Add(share)
+}
+
+// enterWindow implements rule 24, and returns when the attempt is given up. Unless it fails, the call must leave the
+// window. The attempt begins with the endpoint's last answer during the wait, and the call's timeout stands still until
+// then. So a busy node takes none of its time, and a frozen one no more than it would without a window.
+func (e *endpoint) enterWindow(ctx context.Context, call *call, isLast bool) (time.Time, *Error) {
+	start := time.Now()
+	until := func() time.Time {
+		if answered := e.lastAnswer(); answered.After(start) {
+			call.deadline, start = within(ctx, call.deadline.Add(answered.Sub(start))), answered
+		}
+		return call.attemptEnd(start, isLast)
+	}
+	err := e.streamer.window.enter(ctx, call, until)
+	// A call that has gone stale at a frozen node still has time for another.
+	if err != nil && (errors.Is(err, errExpired) || (errors.Is(err, errStale) && e.isStalled())) {
+		err = e.timeoutError()
+	}
+	return until(), err
+}
+
+// isStalled reports whether the endpoint has answered nothing for long enough to make a queue stand.
+func (e *endpoint) isStalled() bool { return time.Since(e.lastAnswer()) > standing }
 
 // retryDelay implements rule 6. tried is the number of endpoints that the call has used.
 func (c *Client) retryDelay(err *Error, retry, tried int, isQuick bool) time.Duration {
@@ -217,116 +269,6 @@ func (e *Error) isNodeError() bool { return e.Status >= 500 && !e.isOverload() }
 // settlesAllAttempts reports whether no attempt of the write was or will be applied (rule 9).
 func (e *Error) settlesAllAttempts() bool {
 	return e.ETag != "" || e.Code == "value_too_large" || e.Code == "batch_too_large"
-}
-
-type endpoint struct {
-	url        string
-	transports [laneCount]*http.Transport // An address from the routing table has only that of the plain lane.
-	responses  atomic.Uint64
-
-	// The pool's mutex guards these.
-	failures int // Since it has last served a call.
-	isSilent bool
-	coolDown time.Time
-	inFlight int
-}
-
-func (e *endpoint) closeIdleConnections() {
-	for _, transport := range e.transports {
-		if transport != nil {
-			transport.CloseIdleConnections()
-		}
-	}
-}
-
-// A pool tracks the health of a client's endpoints (rule 7).
-type pool struct {
-	endpoints []*endpoint
-	mutex     sync.Mutex
-	next      int
-}
-
-// pick chooses the endpoint of an attempt, whose result must be recorded. tried is ordered from oldest to newest. An
-// endpoint in cooldown is still used if no other is left, so that no call fails because of this bookkeeping.
-func (p *pool) pick(preferred *endpoint, tried []*endpoint) *endpoint {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	now := time.Now()
-	rank := func(e *endpoint) int {
-		switch i := slices.Index(tried, e); {
-		case i >= 0 && e.isSilent:
-			return 3 + len(tried) + i
-		case i >= 0:
-			return 3 + i
-		case e.failures == 0 && e == preferred:
-			return -1
-		case e.failures == 0 || (e.inFlight == 0 && now.After(e.coolDown)):
-			return 0
-		case !e.isSilent:
-			return 1
-		}
-		return 2
-	}
-	p.next = (p.next + 1) % len(p.endpoints)
-	e := slices.MinFunc(slices.Concat(p.endpoints[p.next:], p.endpoints[:p.next]),
-		func(a, b *endpoint) int { return rank(a) - rank(b) })
-	e.inFlight++
-	if e.failures > 0 {
-		// Keeps other calls away until this one has been served elsewhere, and can blame the endpoint.
-		e.coolDown = later(e.coolDown, now.Add(500*time.Millisecond))
-	}
-	return e
-}
-
-// use takes the place of pick for an attempt that is routed.
-func (p *pool) use(e *endpoint) *endpoint {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	e.inFlight++
-	return e
-}
-
-// record ends an attempt, and reports whether the endpoint had already been singled out.
-func (p *pool) record(e *endpoint, err *Error, isAbandoned bool) bool {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	wasSuspect := e.failures > 0
-	e.inFlight--
-	switch {
-	case err != nil && err.Status == 0 && (isAbandoned || !err.Retriable):
-		// The caller has ended the attempt, which says nothing about the endpoint.
-	case err != nil && (err.Status == 0 || err.isUnavailable()):
-		e.markDown(err.Code == "timeout")
-	case err != nil && err.isNodeError():
-		e.isSilent = false
-	default:
-		e.failures, e.isSilent = 0, false
-	}
-	return wasSuspect
-}
-
-func (p *pool) blame(failing []*endpoint, servedBy *endpoint) {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	for _, e := range failing {
-		if e != servedBy {
-			e.markDown(false)
-		}
-	}
-}
-
-func (e *endpoint) markDown(isSilent bool) {
-	e.coolDown = time.Now().Add(min(10*time.Second, 200*time.Millisecond<<min(e.failures, 6)))
-	e.failures++
-	e.isSilent = isSilent
-}
-
-// hasHealthy reports whether a retry can go to an endpoint that is not suspect. If all are, the cluster may be
-// overloaded, and no retry is free.
-func (p *pool) hasHealthy(tried []*endpoint) bool {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	return slices.ContainsFunc(p.endpoints, func(e *endpoint) bool { return e.failures == 0 && !slices.Contains(tried, e) })
 }
 
 // A clock estimates cluster time. A node reads its time between the sending of a request and the arrival of the

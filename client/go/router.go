@@ -54,7 +54,6 @@ type member struct {
 // or for a probe.
 type router struct {
 	client *Client
-	caFile string
 	scheme string // That of the members.
 	// It ends when the client is closed.
 	ctx  context.Context
@@ -93,7 +92,7 @@ type routingTable struct {
 
 // newRouter returns nil if an endpoint has a path, and so is a proxy's, or if FIPS mode forbids MD5. It also does if a
 // password would go to the members in the clear, because an http endpoint may be a sidecar that adds TLS.
-func newRouter(c *Client, caFile string) *router {
+func newRouter(c *Client) *router {
 	hasPath := func(e *endpoint) bool { return strings.Count(e.url, "/") > 2 }
 	if _, err := md5.New().Write([]byte{0}); err != nil || slices.ContainsFunc(c.pool.endpoints, hasPath) {
 		return nil
@@ -105,7 +104,7 @@ func newRouter(c *Client, caFile string) *router {
 		return nil
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	return &router{client: c, caFile: caFile, scheme: scheme, ctx: ctx, stop: stop}
+	return &router{client: c, scheme: scheme, ctx: ctx, stop: stop}
 }
 
 // route returns nil if the call should start at the configured endpoints.
@@ -186,7 +185,7 @@ func (r *router) finish(to *route, err *Error, isAbandoned bool) bool {
 
 func (r *router) probe(to route) {
 	probe := &call{method: http.MethodHead, path: "/v1/time", accepts: isOK, clusterID: to.clusterID}
-	if _, err := r.client.exchange(r.ctx, probe, to.endpoint, probeTimeout); err != nil {
+	if _, err := r.client.exchange(r.ctx, probe, to.endpoint, time.Now().Add(probeTimeout)); err != nil {
 		r.countFailure(err)
 		return
 	}
@@ -246,8 +245,8 @@ func (r *router) install(table routingTable) {
 		case m == nil && i >= 0:
 			m = &member{endpoint: configured[i]}
 		case m == nil:
-			m = &member{endpoint: &endpoint{url: address}}
-			m.transports[plainLane] = newTransport(r.caFile, max(1, maxRouted/len(table.Members)))
+			m = &member{endpoint: r.client.newEndpoint(address)}
+			m.transports[plainLane] = newTransport(r.client.caFile, max(1, maxRouted/len(table.Members)))
 		case m.state == suspended:
 			m.state = unknown
 		}
@@ -280,8 +279,8 @@ func (r *router) close() {
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
 	for _, m := range r.members {
-		m.closeIdleConnections()
+		m.close()
 	}
 }
 
-func isOK(r *response) bool { return r.StatusCode == http.StatusOK }
+func isOK(r *response) bool { return r.status == http.StatusOK }

@@ -18,6 +18,8 @@ import (
 const (
 	connectTimeout = 3 * time.Second
 	minDials       = 4
+	// A node closes an idle connection after 60 seconds.
+	idleTimeout = 50 * time.Second
 )
 
 // newTransport takes 0 for any number of connections.
@@ -31,9 +33,8 @@ func newTransport(caFile string, maxConnections int) *http.Transport {
 		MaxConnsPerHost: maxConnections,
 		// With the default of two, almost every parallel request would cost a handshake.
 		MaxIdleConnsPerHost: cmp.Or(maxConnections, 256),
-		// A node closes an idle connection after 60 seconds.
-		IdleConnTimeout:    50 * time.Second,
-		DisableCompression: true,
+		IdleConnTimeout:     idleTimeout,
+		DisableCompression:  true,
 	}
 }
 

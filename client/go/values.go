@@ -2,7 +2,6 @@ package dynamokv
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,8 +13,7 @@ import (
 )
 
 const (
-	siblingsType = "application/vnd.dynamokv.siblings+json"
-	jsonType     = "application/json"
+	jsonType = "application/json"
 	// As an expiry or the limit of renewals, this time in Unix milliseconds means that there is none.
 	neverMs = "253402300799999"
 )
@@ -90,12 +88,14 @@ func (c *Client) Get(ctx context.Context, bucket, key string, options ...Option)
 // fetchEntry asks for the siblings format, which has the status 200 for any number of values. If a watch has seen no
 // change, the entry has only its ETag.
 func (c *Client) fetchEntry(ctx context.Context, call *call) (entry Entry, err error) {
-	call.header.Set("Accept", siblingsType)
-	call.accepts = func(r *response) bool {
-		entry = Entry{}
-		isEntry := r.StatusCode == http.StatusOK && json.Unmarshal(r.body, &entry) == nil && entry.Siblings != nil
-		entry.ETag = cmp.Or(entry.ETag, r.Header.Get("ETag"))
-		return isEntry || (call.wait > 0 && r.StatusCode == http.StatusNotModified)
+	call.header.Set("Accept", acceptSiblings)
+	call.accepts = func(r *response) (isEntry bool) {
+		if r.status == http.StatusOK {
+			entry, isEntry = parseEntry(r)
+			return isEntry
+		}
+		entry = Entry{ETag: r.header("ETag")}
+		return call.wait > 0 && r.status == http.StatusNotModified
 	}
 	if _, err := c.send(ctx, call); err != nil {
 		return Entry{}, err
@@ -132,8 +132,8 @@ func (c *Client) put(ctx context.Context, call *call, value []byte) (Version, er
 	if err != nil {
 		return Version{}, err
 	}
-	token, _ := strconv.ParseInt(r.Header.Get("X-Dynamo-Fencing-Token"), 10, 64)
-	return Version{r.Header.Get("X-Dynamo-Context"), r.Header.Get("ETag"), token}, nil
+	token, _ := strconv.ParseInt(r.header("X-Dynamo-Fencing-Token"), 10, 64)
+	return Version{r.header("X-Dynamo-Context"), r.header("ETag"), token}, nil
 }
 
 // Delete removes all values of a key, unless it has [Replacing] or [IfMatch]. A missing key is not an error. It also
@@ -158,7 +158,7 @@ func (c *Client) Renew(ctx context.Context, bucket, key string, options ...Optio
 	if err != nil {
 		return time.Time{}, err
 	}
-	expires, _ := time.Parse(time.RFC3339, r.Header.Get("X-Dynamo-Expires"))
+	expires, _ := time.Parse(time.RFC3339, r.header("X-Dynamo-Expires"))
 	return expires, nil
 }
 

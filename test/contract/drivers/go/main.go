@@ -23,7 +23,7 @@ type command struct {
 	Client, Call, Bucket, Key, Value          string
 	CAFile, User, Password                    string
 	Binding                                   bool
-	Routing                                   *bool
+	Routing, Stream                           *bool
 	Endpoints                                 []string
 	TimeoutMs, HoldMs, TTLSeconds, Times      int
 	DeadlineMs                                int
@@ -87,6 +87,7 @@ func newState(c command) (s *state, err error) {
 	if c.Routing != nil {
 		s.config.Routing = c.Routing
 	}
+	s.config.DisableStream = c.Stream != nil && !*c.Stream
 	s.config.Timeout = time.Duration(c.TimeoutMs) * time.Millisecond
 	s.cancelable, s.cancel = context.WithCancel(context.Background())
 	s.db, err = dynamokv.New(s.config)

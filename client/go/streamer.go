@@ -1,0 +1,194 @@
+package dynamokv
+
+// This file implements the section "Streams" of docs/reference/client-contract.md, as far as an attempt sees it.
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	initialWindow = 8
+	// A node that grants less is crowded.
+	crowdedWindow = 8
+	// This many attempts go to one endpoint, where they share their messages, before the next has its turn.
+	maxTogether = 32
+	// How many streams of an endpoint may be silent before no further one is opened.
+	maxSilentStreams = 4
+	// How long an endpoint gets plain requests after it has refused a stream, and after it has failed to open one.
+	refusalMemory = time.Minute
+	failureMemory = time.Second
+	// How long a write that has timed out, or was canceled, waits for the node to confirm that it will not start.
+	timeoutGrace = 250 * time.Millisecond
+	cancelGrace  = 50 * time.Millisecond
+)
+
+var (
+	errNoStream = errors.New("the attempt must be a plain request")
+	errCutOff   = errors.New("the stream was reset to stop another call's write")
+)
+
+// A streamer sends attempts to one endpoint. Most of the time, it has one stream.
+type streamer struct {
+	url, caFile string
+	window      *queue
+	burst       *burst
+	wasSentAway atomic.Bool // A "go away" has come, and the pool has yet to move on.
+
+	mutex        sync.Mutex // It guards the streams and their attempts too.
+	streams      []*stream  // Those that take new attempts, oldest first.
+	refusedLogin login
+	refusedUntil time.Time
+}
+
+// A burst has the callers that the latest message has woken, on any stream of a client, until they have run. Most of
+// them are about to call again, so a stream waits for them before it sends. A lone call never waits.
+type burst = atomic.Pointer[sync.WaitGroup]
+
+// A streamedAttempt is one request on a stream, and its result.
+type streamedAttempt struct {
+	request  frame
+	isSent   bool   // Whether the writer has taken it.
+	messages uint64 // How many the stream had received by then, or else when the attempt was queued.
+	parts    []byte
+
+	done     chan struct{} // It is closed when the fields below are set.
+	response *response
+	err      error
+	woken    *sync.WaitGroup // The attempt's burst, or nil.
+}
+
+// roundTrip sends the call, and reports whether it has left the client. It gives up at the time until, and stops a write
+// before the call's deadline. It fails with errNoStream if the call must be sent as a plain request.
+func (s *streamer) roundTrip(ctx context.Context, call *call, target string, login login, until time.Time) (*response, bool, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, false, err
+	}
+	a := &streamedAttempt{request: frame{kind: requestFrame, head: requestHead(call, target), body: call.body}, done: make(chan struct{})}
+	if a.request.head == nil {
+		return nil, false, errNoStream
+	}
+	st := s.start(a, login)
+	if st == nil {
+		return nil, false, errNoStream
+	}
+	timer := time.NewTimer(time.Until(until))
+	defer timer.Stop()
+	select {
+	case <-a.done:
+	case <-timer.C:
+		st.abandon(a, call.isStamped(), context.DeadlineExceeded)
+		st.awaitStop(ctx, a, call.deadline)
+	case <-ctx.Done():
+		st.abandon(a, call.isStamped(), ctx.Err())
+		st.awaitStop(ctx, a, call.deadline)
+	}
+	if a.woken != nil {
+		a.woken.Done()
+	}
+	return a.response, a.isSent, a.err
+}
+
+// start queues the attempt on a stream, which may still be opening. It returns nil while streams are refused.
+func (s *streamer) start(a *streamedAttempt, login login) *stream {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if len(s.streams) > 0 && s.streams[0].login != login {
+		s.retireAll()
+	}
+	i := slices.IndexFunc(s.streams, func(st *stream) bool { return !st.isSilent })
+	if i < 0 {
+		if login == s.refusedLogin && time.Now().Before(s.refusedUntil) {
+			return nil
+		}
+		if s.window.currentLimit() == 0 {
+			s.window.setLimit(initialWindow)
+		}
+		if len(s.streams) < maxSilentStreams {
+			s.streams = append(s.streams, openStream(s, login))
+		}
+		i = len(s.streams) - 1
+	}
+	s.streams[i].queue(a)
+	return s.streams[i]
+}
+
+// abandon implements rules 27 and 28. It ends the attempt, unless that is a write which the node could still start.
+func (st *stream) abandon(a *streamedAttempt, isWrite bool, reason error) {
+	st.mutex.Lock()
+	defer st.mutex.Unlock()
+	if st.attempts[a.request.call] != a {
+		return
+	}
+	isSilent := reason == context.DeadlineExceeded && st.messages == a.messages
+	if isSilent {
+		st.markSilent()
+	}
+	if a.isSent {
+		st.cancel(a)
+	} else {
+		st.unsent = slices.DeleteFunc(st.unsent, func(each *streamedAttempt) bool { return each == a })
+	}
+	switch a.err = reason; {
+	case !a.isSent || !isWrite:
+		st.finish(a, nil, reason)
+	case isSilent:
+		st.fail(errCutOff)
+	}
+}
+
+// awaitStop returns when an abandoned attempt has ended, and resets the stream if that takes too long.
+func (st *stream) awaitStop(ctx context.Context, a *streamedAttempt, deadline time.Time) {
+	grace, cancel := context.WithTimeout(context.Background(), min(timeoutGrace, time.Until(deadline)/2))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(cancelGrace, cancel) })()
+	select {
+	case <-a.done:
+	case <-grace.Done():
+		st.mutex.Lock()
+		defer st.mutex.Unlock()
+		if st.attempts[a.request.call] == a {
+			st.fail(errCutOff)
+		}
+	}
+}
+
+// refuse implements rule 23. It needs the mutex.
+func (s *streamer) refuse(login login, r *refusal) {
+	memory := refusalMemory
+	if r.status == 0 || r.status >= 500 {
+		memory = failureMemory
+	}
+	s.refusedLogin, s.refusedUntil = login, time.Now().Add(memory)
+	s.window.setLimit(0)
+}
+
+// close closes each stream after its last response.
+func (s *streamer) close() {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.retireAll()
+}
+
+// retireAll needs the mutex.
+func (s *streamer) retireAll() {
+	for len(s.streams) > 0 {
+		s.streams[0].retire()
+	}
+}
+
+// isFull reports whether an endpoint with this many attempts should leave the next one to another (rule 26).
+func (s *streamer) isFull(attempts int) bool {
+	window := s.window.currentLimit()
+	return window > 0 && attempts >= min(maxTogether, window)
+}
+
+// keepsTurn reports whether the endpoint that has got the last attempt should get the next one too (rule 26).
+func (s *streamer) keepsTurn(attempts int) bool {
+	window := s.window.currentLimit()
+	return !s.wasSentAway.Swap(false) && window > 0 && (window < crowdedWindow || !s.isFull(attempts))
+}
