@@ -14,7 +14,7 @@ interface UpgradeDeps extends StreamDeps {
   readonly isLeaving: () => boolean;
 }
 
-/** Makes `GET /v1/stream` open a stream. Any other request with an Upgrade header remains a plain request. */
+/** Opens a stream for each request that the server upgrades. Create the server with `isStreamUpgrade`. */
 export function acceptStreams(server: Server, deps: UpgradeDeps): void {
   const options = {
     maxPayload: MAX_MESSAGE_BYTES,
@@ -31,8 +31,6 @@ export function acceptStreams(server: Server, deps: UpgradeDeps): void {
   handshakes.on("wsClientError", ({ message }, socket) =>
     rejectConnection(socket, new HttpError(400, "invalid_request", `invalid WebSocket upgrade: ${message}`)),
   );
-  // This option of `createServer` is read for each request.
-  Object.assign(server, { shouldUpgradeCallback: isStreamUpgrade });
   server.on("upgrade", (upgrade, _socket, head) => {
     const { socket } = upgrade;
     const connection = connectionState(socket);
@@ -52,8 +50,11 @@ export function acceptStreams(server: Server, deps: UpgradeDeps): void {
   });
 }
 
-/** The responses to earlier requests on the connection must have been sent, because frames could not follow them. */
-function isStreamUpgrade(request: IncomingMessage): boolean {
+/**
+ * Any other request with an Upgrade header remains a plain request. So does one behind an unsent response, which frames
+ * could not follow.
+ */
+export function isStreamUpgrade(request: IncomingMessage): boolean {
   const { last, isClosing } = connectionState(request.socket);
   const isNext = !isClosing && (last === undefined || last.response.writableFinished);
   const { method, url, headers } = request;
