@@ -4,13 +4,14 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { localNode } from "../cli/local/layout.ts";
 import { runGenerator, runProgram } from "./generator.ts";
-import { BENCH_DIRECTORY, findCompilerThreads, ROOT, type SystemUnderTest } from "./system.ts";
+import { BENCH_DIRECTORY, findCompilerThreads, ROOT, type SystemUnderTest, type Target } from "./system.ts";
 
 /** Starts a local DynamoKV cluster from the working tree or from a commit. */
 
 /** Avoids the ports of `make up`, so that a running local cluster is not disturbed. */
 export const BENCH_PORT_OFFSET = 650;
 
+/** As a target, it gets plain HTTP requests. */
 export interface Cluster extends SystemUnderTest {
   readonly adminUrls: readonly string[];
   readonly redisEndpoints: readonly string[];
@@ -73,7 +74,7 @@ export async function startCluster(
       name,
       version: checkout.version,
       settings: "defaults; 3 nodes, N=3, W=2, R=2",
-      client: "dynamokv",
+      client: "http",
       endpoints,
       tlsEndpoints: endpoints.map(tlsAddress),
       pids: nodes.map(({ pid }) => pid),
@@ -90,7 +91,7 @@ export async function startCluster(
       restartWithTls: async (signal) => {
         await local("down");
         const pids = commands.map(startWithTls);
-        await runGenerator({ client: "dynamokv", endpoints }, { mode: "ready", seconds: 120 }, signal);
+        await runGenerator({ client: "http", endpoints }, { mode: "ready", seconds: 120 }, signal);
         return pids;
       },
       stop,
@@ -100,6 +101,16 @@ export async function startCluster(
     throw error;
   }
 }
+
+/** The CA of the certificate that `restartWithTls` gives the nodes. */
+export const CA_FILE = join(ROOT, "test/fixtures/certificates/ca.crt");
+
+/** Separate Go clients of a checkout, each of which knows all of these addresses. */
+export const goClients = (count: number, addresses: readonly string[], { directory }: Checkout): Target => ({
+  client: "dynamokv",
+  endpoints: Array<string>(count).fill(addresses.join()),
+  checkout: directory,
+});
 
 const tlsAddress = (plaintext: string): string =>
   plaintext.replace(/\d+$/, (port) => String(Number(port) + 10));

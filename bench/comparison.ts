@@ -12,7 +12,7 @@ import {
 } from "./generator.ts";
 import { type JitWarmup, warmUpJit } from "./jit.ts";
 import { median } from "./median.ts";
-import { describeMachine, hasAllNodes, type SystemUnderTest, warmPageCache } from "./system.ts";
+import { describeMachine, hasAllNodes, type SystemUnderTest, type Target, warmPageCache } from "./system.ts";
 import { levelsOf, loadOf, type Workload, WORKLOADS } from "./workloads.ts";
 
 /**
@@ -26,7 +26,7 @@ const FIXED_LOAD = 0.3;
 const MAX_WARMUP_SECONDS_PER_NODE = 20;
 
 /** Per system, unless the plan has another number. */
-export const REQUESTS_IN_FLIGHT = 66;
+export const REQUESTS_IN_FLIGHT = 64;
 /** Per node. Enough that a request at the fixed rate does not wait for a connection. */
 const OPEN_LOOP_CONNECTIONS = 1_024;
 
@@ -128,8 +128,8 @@ export async function compare(
 }
 
 export async function storeKeys(
-  systems: readonly SystemUnderTest[],
-  { keys, valueBytes = STORED_KEYS["value-bytes"] }: Plan,
+  systems: readonly (Target & Pick<SystemUnderTest, "name" | "preloadedKeys">)[],
+  { keys, valueBytes = STORED_KEYS["value-bytes"] }: Pick<Plan, "keys" | "valueBytes">,
   interrupted: AbortSignal,
 ): Promise<void> {
   const load = {
@@ -151,6 +151,7 @@ export const showProgress = (text: string): void =>
 interface Contender {
   readonly label: string;
   readonly system: SystemUnderTest;
+  readonly target: Target;
   readonly load: Load;
   readonly row: Row;
 }
@@ -215,10 +216,14 @@ class Run {
   #contenders(system: SystemUnderTest, workload: Workload): Contender[] {
     const { keys, valueBytes, variants, requestsInFlight = REQUESTS_IN_FLIGHT } = this.#plan;
     const load = loadOf(workload, system.preloadedKeys ?? keys, valueBytes);
-    const levels = levelsOf(system.client, workload).map(([name, level]) => [name, { level }] as const);
-    return (variants === undefined ? levels : Object.entries(variants)).map(([level, flags]) => ({
+    const levels = [system, ...(system.otherTargets ?? [])].flatMap((target) =>
+      levelsOf(target.client, workload).map(([name, level]) => [name, { level }, target] as const),
+    );
+    const rows = variants && Object.entries(variants).map(([name, flags]) => [name, flags, system] as const);
+    return (rows ?? levels).map(([level, flags, target]) => ({
       label: `${workload}, ${system.name}, ${level}`,
       system,
+      target,
       load: { ...load, ...flags, connections: requestsInFlight },
       row: { system: system.name, level, saturated: [], fixedRate: [] },
     }));
@@ -265,10 +270,10 @@ class Run {
     return (await this.#orProblem(contender, this.#send(contender, pace))) !== undefined;
   }
 
-  async #send({ system, load }: Contender, pace: Partial<Load>): Promise<SentRequest[]> {
+  async #send({ system, target, load }: Contender, pace: Partial<Load>): Promise<SentRequest[]> {
     // Otherwise every later step would wait for its requests to time out.
     if (!hasAllNodes(system)) throw new Error("a node has exited");
-    const requests = await runLoad(system, { ...load, ...pace }, this.#interrupted);
+    const requests = await runLoad(target, { ...load, ...pace }, this.#interrupted);
     if (countOutcomes(requests).succeeded === 0) throw new Error("all requests failed");
     return requests;
   }

@@ -1,12 +1,15 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { copyFileSync, mkdirSync } from "node:fs";
 import { basename, join } from "node:path";
 import { text } from "node:stream/consumers";
-import { BENCH_DIRECTORY, ROOT, type SystemUnderTest } from "./system.ts";
+import { BENCH_DIRECTORY, ROOT, type Target } from "./system.ts";
 
 /** Builds and runs the load generator, a Go program that has a client for every system. */
 
-const GENERATOR = join(BENCH_DIRECTORY, "generator");
+/** Where the generator with the Go client of a checkout is built. */
+const buildDirectory = (checkout: string): string =>
+  join(BENCH_DIRECTORY, "generators", checkout === ROOT ? "working-tree" : basename(checkout));
 
 /** The keys that workloads read and overwrite are `stored-1`, `stored-2`, and so on. */
 export const STORED_KEYS = { bucket: "bench", prefix: "stored", "value-bytes": 1_024 } as const;
@@ -32,6 +35,7 @@ export interface Load {
   readonly "close-after"?: "connect" | "request" | "response";
   readonly resets?: boolean;
   readonly connect?: boolean;
+  readonly cold?: boolean;
   readonly queue?: number;
   readonly hellos?: number;
   readonly "speculative-retry"?: string;
@@ -50,6 +54,12 @@ export interface SentRequest {
   readonly failure?: string;
   /** The index of its endpoint, unless that is 0. */
   readonly client?: number;
+}
+
+/** What a load has sent, and the CPU time that this took in the client's process. */
+export interface LoadResult {
+  readonly requests: SentRequest[];
+  readonly cpuUs: number;
 }
 
 /** The smallest time that at least `percent` % of the requests did not exceed, or NaN if there are none. */
@@ -76,29 +86,67 @@ export function throughputOf(requests: readonly SentRequest[]): number {
   return Math.round((1e6 * countOutcomes(requests).succeeded) / endUs);
 }
 
-/** Does nothing if the generator is up to date. It builds without cgo, so that no C compiler is needed. */
-export async function buildGenerator(): Promise<void> {
-  const build = ["go", "build", "-C", join(ROOT, "bench/generator"), "-trimpath", "-buildvcs=false"];
-  await runProgram("env", ["CGO_ENABLED=0", ...build, "-o", GENERATOR]).catch((cause: unknown) => {
-    throw new Error("cannot build the load generator, which requires Go (https://go.dev/dl)", { cause });
-  });
+/**
+ * Builds the generator with the Go client of the checkout in this directory. Does nothing if it is up to date. It
+ * builds without cgo, so that no C compiler is needed.
+ */
+export async function buildGenerator(checkout: string = ROOT): Promise<void> {
+  const [sources, output] = [join(ROOT, "bench/generator"), buildDirectory(checkout)];
+  mkdirSync(output, { recursive: true });
+  // Each commit's client has its own dependencies, which Go adds to this copy of the module's files.
+  for (const file of ["go.mod", "go.sum"]) copyFileSync(join(sources, file), join(output, file));
+  const module = join(output, "go.mod");
+  const build = [
+    "go",
+    "build",
+    "-C",
+    sources,
+    "-trimpath",
+    "-buildvcs=false",
+    "-mod=mod",
+    "-modfile",
+    module,
+  ];
+  try {
+    await runProgram("go", [
+      "mod",
+      "edit",
+      `-replace=dynamokv.io/client/go=${join(checkout, "client/go")}`,
+      module,
+    ]);
+    await runProgram("env", ["CGO_ENABLED=0", ...build, "-o", join(output, "generator")]);
+  } catch (error) {
+    throw new Error("cannot build the load generator, which requires Go (https://go.dev/dl)", {
+      cause: error,
+    });
+  }
 }
 
 /** Sends puts or gets, and returns them all. An open loop without `seconds` runs until `until` settles. */
 export async function runLoad(...args: Parameters<typeof runGenerator>): Promise<SentRequest[]> {
-  return JSON.parse(await runGenerator(...args)) as SentRequest[];
+  return (await meterLoad(...args)).requests;
+}
+
+/** Like `runLoad`, but also returns the generator's CPU time. */
+export async function meterLoad(...args: Parameters<typeof runGenerator>): Promise<LoadResult> {
+  return JSON.parse(await runGenerator(...args)) as LoadResult;
 }
 
 /** Returns what the generator printed. Rejects if it fails or is interrupted. */
 export function runGenerator(
-  { client, endpoints }: Pick<SystemUnderTest, "client" | "endpoints">,
+  { client, endpoints, checkout = ROOT, config = {} }: Target,
   load: Load,
   interrupted: AbortSignal,
   until?: Promise<unknown>,
 ): Promise<string> {
-  const flags = Object.entries({ client, endpoints: endpoints.join(" "), ...load });
+  const flags = Object.entries({
+    client,
+    endpoints: endpoints.join(" "),
+    config: JSON.stringify(config),
+    ...load,
+  });
   const args = flags.map(([name, value]) => `-${name}=${value}`);
-  return runProgram(GENERATOR, args, interrupted, until);
+  return runProgram(join(buildDirectory(checkout), "generator"), args, interrupted, until);
 }
 
 /**

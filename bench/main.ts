@@ -1,17 +1,32 @@
 import { join } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { format } from "prettier";
-import { BENCH_PORT_OFFSET, type ClusterOptions, prepareCheckout, startCluster } from "./cluster.ts";
-import { compare, type Comparison, type Plan } from "./comparison.ts";
+import {
+  CLIENTS,
+  type ClientName,
+  type Contender,
+  generatorFor,
+  redisPortOf,
+  startClient,
+} from "./clients.ts";
+import {
+  BENCH_PORT_OFFSET,
+  type Checkout,
+  type Cluster,
+  goClients,
+  prepareCheckout,
+  startCluster,
+} from "./cluster.ts";
+import { compare, type Comparison, type Plan, storeKeys } from "./comparison.ts";
 import { buildGenerator } from "./generator.ts";
-import { comparePaired, QUIET_NODES } from "./paired.ts";
+import { comparePaired, type Measure, MEASURES, pairedTable, QUIET_NODES } from "./paired.ts";
 import { cassandra } from "./peers/cassandra.ts";
 import { etcd } from "./peers/etcd.ts";
 import { startPeer } from "./peers/peer.ts";
 import { redis, valkey } from "./peers/redis.ts";
 import { assertImageNodeVersion, PAGE, publish, RESULTS, writeGeneratedFiles } from "./publish.ts";
 import { markdownReport } from "./report.ts";
-import { type StartSystem, withSystems } from "./system.ts";
+import { type StartSystem, type SystemUnderTest, withSystems } from "./system.ts";
 import { type Workload, WORKLOADS } from "./workloads.ts";
 
 /** `make bench`: compares the working tree with another database or commit. */
@@ -23,6 +38,9 @@ const WORKLOAD_NAMES = Object.keys(WORKLOADS) as Workload[];
 interface Options {
   readonly peer: readonly (keyof typeof PEERS)[];
   readonly commit?: readonly string[];
+  readonly clients: readonly ClientName[];
+  readonly oldClients?: true;
+  readonly measures: readonly Measure[];
   readonly workloads: readonly Workload[];
   readonly keys: number;
   readonly valueBytes?: number;
@@ -51,11 +69,23 @@ const program = new Command("npm run bench --")
   .addOption(
     new Option(
       "--commit <revision...>",
-      "compare the working tree with these commits instead, and with a --peer only if one is named, by " +
-        "default in 40 short paired rounds of cached-get and overwrite on 5,000 keys",
+      "compare the working tree with these commits instead, each through its own clients, and with a --peer " +
+        "only if one is named, by default in 10 paired rounds of 1 s, of cached-get and overwrite on 5,000 keys",
+    ).implies({ peer: [], workloads: ["cached-get", "overwrite"], keys: 5_000, rounds: 10, seconds: 1 }),
+  )
+  .addOption(
+    new Option("--clients <name...>", "with --commit, the clients of DynamoKV; go-plain has no stream")
+      .choices(CLIENTS)
+      .default(["go"], "go"),
+  )
+  .option("--old-clients", "with --commit, also run the commits' clients against the working tree's nodes")
+  .addOption(
+    new Option(
+      "--measures <name...>",
+      "with --commit: the capacity with 64 calls in flight, a lone call, or CPU time while all systems are loaded at once",
     )
-      .conflicts(["seconds", "output"])
-      .implies({ peer: [], workloads: ["cached-get", "overwrite"], keys: 5_000, rounds: 40 }),
+      .choices(Object.keys(MEASURES))
+      .default(["capacity", "alone"]),
   )
   .addOption(
     new Option("--workloads <name...>", "the workloads to run")
@@ -105,7 +135,9 @@ async function main(options: Options): Promise<void> {
   if (options.render) return writeGeneratedFiles();
   if (options.publish) assertImageNodeVersion();
   const { keys, valueBytes, jitSeconds, rounds, seconds } = options;
-  const starts = await chooseSystems(options);
+  const checkout = await prepareCheckout();
+  if (options.publish && checkout.version.endsWith("-dirty"))
+    throw new Error("--publish requires a clean commit, so that the results name the code that was measured");
   const plan: Plan = {
     workloads: WORKLOAD_NAMES.filter((name) => options.workloads.includes(name)),
     keys,
@@ -118,13 +150,13 @@ async function main(options: Options): Promise<void> {
   };
   console.error("building the load generator");
   await buildGenerator();
+  if (options.commit !== undefined) return compareCommits(options.commit, checkout, plan, options);
+  const startOwn: StartSystem = async (directory) => {
+    const own = await startNodes(0, "DynamoKV", checkout, directory);
+    return { ...own, ...goClients(1, own.endpoints, checkout), otherTargets: [own] };
+  };
+  const starts = [startOwn, ...startPeers(options)];
   console.error("starting the systems");
-  if (options.commit !== undefined) {
-    Object.assign(process.env, QUIET_NODES);
-    return print(
-      await withSystems(starts, (systems, interrupted) => comparePaired(systems, plan, interrupted)),
-    );
-  }
   const run = async (): Promise<Comparison> => {
     const comparison = await withSystems(starts, (systems, interrupted) =>
       compare(systems, plan, interrupted),
@@ -143,29 +175,60 @@ async function print(markdown: string): Promise<void> {
   process.stdout.write(await format(markdown, { parser: "markdown" }));
 }
 
-/** The working tree is the first system of a comparison, and the last of a paired one. */
-async function chooseSystems({ peer, commit, publish: isPublished }: Options): Promise<StartSystem[]> {
-  const checkout = await prepareCheckout();
-  if (isPublished && checkout.version.endsWith("-dirty"))
-    throw new Error("--publish requires a clean commit, so that the results name the code that was measured");
-  const own = cluster(0, { name: "DynamoKV", checkout });
-  const others = peer.map(
-    (name): StartSystem =>
-      (directory, interrupted) =>
-        startPeer(PEERS[name], directory, interrupted),
+/** The working tree is the last system of a paired comparison. */
+async function compareCommits(
+  commits: readonly string[],
+  own: Checkout,
+  plan: Plan,
+  options: Options,
+): Promise<void> {
+  const older: Checkout[] = [];
+  for (const commit of commits) older.push(await prepareCheckout(commit));
+  for (const { directory } of older) await buildGenerator(directory);
+  const checkouts = [...older, own];
+  const names = [...commits, "DynamoKV"];
+  const starts = checkouts.map(
+    (checkout, i): StartSystem =>
+      (directory) =>
+        startNodes(i, names[i]!, checkout, directory),
   );
-  if (commit === undefined) return [own, ...others];
-  const older = [];
-  for (const name of commit)
-    older.push(cluster(1 + older.length, { name, checkout: await prepareCheckout(name) }));
-  return [...older, ...others, own];
+  Object.assign(process.env, QUIET_NODES);
+  console.error("starting the systems");
+  const rows = await withSystems([...startPeers(options), ...starts], async (systems, interrupted) => {
+    const peers: readonly SystemUnderTest[] = systems.slice(0, options.peer.length);
+    const clusters = systems.slice(peers.length) as Cluster[];
+    const contenders: Contender[] = peers.map((peer) => generatorFor(peer, peer, interrupted));
+    using callers = new DisposableStack();
+    for (const [i, cluster] of clusters.entries()) {
+      const sources = checkouts[i] === own && options.oldClients ? checkouts : [checkouts[i]!];
+      for (const kind of options.clients)
+        for (const checkout of sources) {
+          const contender = await startClient(kind, { cluster, checkout, callers, interrupted });
+          const client = checkout === checkouts[i] ? kind : `${kind} of ${checkout.version}`;
+          contenders.push({ ...contender, kind, client });
+        }
+    }
+    // The Redis port has keys of its own.
+    const redisPorts = options.clients.includes("redis")
+      ? clusters.map((cluster) => ({ ...cluster, ...redisPortOf(cluster) }))
+      : [];
+    await storeKeys([...systems, ...redisPorts], plan, interrupted);
+    return await comparePaired(contenders, { ...plan, measures: options.measures });
+  });
+  if (options.output === "json") console.log(JSON.stringify(rows));
+  else await print(pairedTable(rows));
 }
 
+const startPeers = ({ peer }: Options): StartSystem[] =>
+  peer.map((name) => (directory, interrupted) => startPeer(PEERS[name], directory, interrupted));
+
 /** `index` gives the cluster a directory and ports of its own. */
-function cluster(index: number, options: Omit<ClusterOptions, "portOffset">): StartSystem {
-  const portOffset = BENCH_PORT_OFFSET + 10 * index;
-  return (directory) => startCluster(join(directory, `cluster-${index}`), { ...options, portOffset });
-}
+const startNodes = (index: number, name: string, checkout: Checkout, directory: string): Promise<Cluster> =>
+  startCluster(join(directory, `cluster-${index}`), {
+    name,
+    checkout,
+    portOffset: BENCH_PORT_OFFSET + 10 * index,
+  });
 
 function parseCount(text: string): number {
   if (!/^[1-9]\d*$/.test(text)) throw new InvalidArgumentError("Expected a positive integer.");

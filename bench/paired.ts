@@ -1,10 +1,11 @@
 import { readdirSync, readFileSync } from "node:fs";
-import { type Plan, REQUESTS_IN_FLIGHT, showProgress, storeKeys } from "./comparison.ts";
-import { countOutcomes, type Load, percentileMs, runLoad, throughputOf } from "./generator.ts";
+import type { Contender } from "./clients.ts";
+import { type Plan, REQUESTS_IN_FLIGHT, showProgress } from "./comparison.ts";
+import { countOutcomes, type Load, percentileMs, throughputOf } from "./generator.ts";
 import { median } from "./median.ts";
 import { formatInteger, markdownTable } from "./report.ts";
 import type { SystemUnderTest } from "./system.ts";
-import { loadOf, WORKLOADS } from "./workloads.ts";
+import { loadOf, type Workload, WORKLOADS } from "./workloads.ts";
 
 /**
  * Compares systems closely enough to show a few percent. In each of many short rounds, all of them get the same
@@ -15,8 +16,7 @@ import { loadOf, WORKLOADS } from "./workloads.ts";
 export const QUIET_NODES = { DYNAMOKV_TIMEOUT_SCALE: "5", DYNAMOKV_ANTI_ENTROPY_INTERVAL_MS: "86400000" };
 
 /** The other workloads have the same share of these as of a warm-up. */
-const GETS_PER_ROUND = 3_000;
-const LONE_GETS_PER_ROUND = 600;
+const SIMULTANEOUS_GETS = 3_000;
 
 /** CPU time in µs. */
 interface Cost {
@@ -25,100 +25,165 @@ interface Cost {
   readonly helpers: number;
 }
 
-/** One system's results in one round. The CPU times are per request. */
-interface Sample extends Cost {
+/** One contender's results in one round. The CPU times are per call. */
+interface Sample {
   readonly perSecond: number;
   readonly p50Us: number;
   readonly p99Us: number;
+  readonly nodesUs: number;
+  readonly helpersUs: number;
+  readonly clientUs: number;
 }
 
-/** A way to load the systems, and the rows of the table that it gives, by their titles. */
-interface Phase {
-  readonly gets: number;
-  readonly connections: number;
-  readonly isSimultaneous: boolean;
-  readonly rows: Readonly<Record<string, keyof Sample>>;
+const HEADINGS: Readonly<Record<keyof Sample, string>> = {
+  perSecond: "Calls/s",
+  p50Us: "p50, µs",
+  p99Us: "p99, µs",
+  nodesUs: "Nodes, µs",
+  helpersUs: "V8's helpers, µs",
+  clientUs: "Client, µs",
+};
+const FIGURES = Object.keys(HEADINGS) as (keyof Sample)[];
+
+/** The ways to load the systems, each with the figure whose ratios it gives. */
+export const MEASURES = {
+  capacity: { connections: REQUESTS_IN_FLIGHT, figure: "perSecond" },
+  alone: { connections: 1, figure: "p50Us" },
+  cpu: { connections: REQUESTS_IN_FLIGHT, figure: "nodesUs" },
+} as const;
+
+export type Measure = keyof typeof MEASURES;
+
+export interface PairedPlan extends Pick<
+  Plan,
+  "workloads" | "keys" | "valueBytes" | "warmupRequests" | "rounds" | "seconds"
+> {
+  readonly measures: readonly Measure[];
 }
 
-const CPU_TIME: Phase = {
-  gets: GETS_PER_ROUND,
-  connections: REQUESTS_IN_FLIGHT,
-  isSimultaneous: true,
-  rows: { "CPU, µs": "own", "V8's helpers, µs": "helpers" },
-};
-const CAPACITY: Phase = { ...CPU_TIME, isSimultaneous: false, rows: { "Capacity/s": "perSecond" } };
-const ALONE: Phase = {
-  gets: LONE_GETS_PER_ROUND,
-  connections: 1,
-  isSimultaneous: false,
-  rows: { "Alone p50, µs": "p50Us", "Alone p99, µs": "p99Us", "Alone CPU, µs": "own" },
-};
+/** One contender's medians for one workload and measure, as printed by `--output json`. */
+export interface PairedRow extends Sample {
+  readonly workload: Workload;
+  readonly measure: Measure;
+  readonly system: string;
+  readonly client: string;
+  /** The measure's figure divided by that of each other system, by its name. Only the last system has any. */
+  readonly ratios: Readonly<Record<string, string>>;
+  /** The measure's figure in each round. */
+  readonly rounds: readonly number[];
+}
 
-/** Returns a Markdown table, with the ratios of the last system to each of the others. */
-export async function comparePaired(
-  systems: readonly SystemUnderTest[],
-  plan: Plan,
-  interrupted: AbortSignal,
-): Promise<string> {
-  await storeKeys(systems, plan, interrupted);
-  const lines = [];
+/** The systems must have their keys. Rejects if a call fails, because they have then done different work. */
+export async function comparePaired(all: readonly Contender[], plan: PairedPlan): Promise<PairedRow[]> {
+  const rows: PairedRow[] = [];
   for (const workload of plan.workloads) {
-    const { title, warmupShare } = WORKLOADS[workload];
-    const runRound = async (phase: Phase, gets: number, round: number): Promise<readonly Sample[]> => {
-      const { connections, isSimultaneous } = phase;
-      const requests = Math.ceil(gets * warmupShare);
-      const load = { ...loadOf(workload, plan.keys, plan.valueBytes), connections, requests };
-      // Starting a load generator takes a moment, so no system may always be the first.
-      const inTurn = <T>(items: readonly T[]): readonly T[] => (round % 2 === 0 ? items : items.toReversed());
-      const run = (system: SystemUnderTest): Promise<Sample> => measure(system, load, interrupted);
-      if (isSimultaneous) return inTurn(await Promise.all(inTurn(systems).map(run)));
-      const samples = [];
-      for (const system of inTurn(systems)) samples.push(await run(system));
-      return inTurn(samples);
-    };
+    const contenders = all.filter((each) => each.canSend(workload));
+    const { warmupShare } = WORKLOADS[workload];
+    const load = loadOf(workload, plan.keys, plan.valueBytes);
     showProgress(`${workload}: warming up`);
-    await runRound(CPU_TIME, plan.warmupRequests * systems[0]!.pids.length, 0);
-    for (const phase of plan.hasLoneClient === true ? [CPU_TIME, CAPACITY, ALONE] : [CPU_TIME]) {
+    await Promise.all(
+      contenders.map(({ system, send, needsWarmup }) => {
+        const shares = needsWarmup ? 1 : contenders.filter((other) => other.system === system).length;
+        const requests = Math.ceil((plan.warmupRequests * system.pids.length * warmupShare) / shares);
+        return send({ ...load, connections: REQUESTS_IN_FLIGHT, requests });
+      }),
+    );
+    for (const measure of plan.measures) {
+      const isSimultaneous = measure === "cpu";
+      const length = isSimultaneous
+        ? { requests: Math.ceil(SIMULTANEOUS_GETS * warmupShare) }
+        : { seconds: plan.seconds };
+      const paced = { ...load, ...length, connections: MEASURES[measure].connections };
       // Code that runs once per batch is rarely called at capacity, so it is compiled only now.
-      if (phase === ALONE) await runRound({ ...ALONE, isSimultaneous: true }, plan.warmupRequests / 2, 0);
-      const rounds: (readonly Sample[])[] = [];
+      if (measure === "alone") await runRound(contenders, { ...paced, seconds: 5 }, true, 0);
+      const rounds: Sample[][] = [];
       for (let round = 1; round <= plan.rounds; round += 1) {
-        showProgress(`${workload}, ${Object.keys(phase.rows)[0]}: round ${round} of ${plan.rounds}`);
-        rounds.push(await runRound(phase, phase.gets, round));
+        showProgress(`${workload}, ${measure}: round ${round} of ${plan.rounds}`);
+        rounds.push(await runRound(contenders, paced, isSimultaneous, round));
       }
-      for (const [name, field] of Object.entries(phase.rows)) {
-        const series = systems.map((_, i) => rounds.map((round) => round[i]![field]));
-        // The helpers are idle in many rounds.
-        const ratios = series
-          .slice(0, -1)
-          .map((other) => (field === "helpers" ? "" : formatRatio(series.at(-1)!, other)));
-        lines.push([title, name, ...series.map(median).map(formatInteger), ...ratios]);
-      }
+      rows.push(...summarize(contenders, rounds, { workload, measure }));
     }
   }
-  const names = systems.map(({ name }) => name);
-  const headings = ["Workload", "Measure", ...names, ...names.slice(0, -1).map((name) => `÷ ${name}`)];
-  return markdownTable(headings, lines, 2);
+  return rows;
 }
 
-/** Rejects if a request fails, because the systems have then done different work. */
-async function measure(
-  system: SystemUnderTest,
-  load: Load & { readonly requests: number },
-  interrupted: AbortSignal,
-): Promise<Sample> {
+async function runRound(
+  contenders: readonly Contender[],
+  load: Load,
+  isSimultaneous: boolean,
+  round: number,
+): Promise<Sample[]> {
+  const samples = new Map<Contender, Sample>();
+  const run = async (contender: Contender): Promise<void> =>
+    void samples.set(contender, await sample(contender, load));
+  // Starting a load generator takes a moment, so no system may always be the first.
+  const inTurn = round % 2 === 0 ? contenders : contenders.toReversed();
+  // The CPU time of one system cannot be divided among its clients, so those always take turns.
+  const queues = Map.groupBy(inTurn, ({ system }) => isSimultaneous && system);
+  await Promise.all(
+    queues.values().map(async (queue) => {
+      for (const contender of queue) await run(contender);
+    }),
+  );
+  return contenders.map((contender) => samples.get(contender)!);
+}
+
+async function sample({ system, client, send }: Contender, load: Load): Promise<Sample> {
   const before = cpuUsOf(system);
-  const requests = await runLoad(system, load, interrupted);
+  const { requests, cpuUs } = await send(load);
   const { own, helpers } = cpuUsOf(system);
   const { failed } = countOutcomes(requests);
-  if (failed > 0) throw new Error(`${failed} requests to ${system.name} failed`);
+  if (failed > 0) throw new Error(`${failed} calls of the client ${client} to ${system.name} failed`);
   return {
-    own: (own - before.own) / load.requests,
-    helpers: (helpers - before.helpers) / load.requests,
     perSecond: throughputOf(requests),
     p50Us: 1_000 * percentileMs(requests, 50),
     p99Us: 1_000 * percentileMs(requests, 99),
+    nodesUs: (own - before.own) / requests.length,
+    helpersUs: (helpers - before.helpers) / requests.length,
+    clientUs: cpuUs / requests.length,
   };
+}
+
+function summarize(
+  contenders: readonly Contender[],
+  rounds: readonly Sample[][],
+  title: Pick<PairedRow, "workload" | "measure">,
+): PairedRow[] {
+  const series = (contender: Contender, figure: keyof Sample = MEASURES[title.measure].figure): number[] =>
+    rounds.map((round) => round[contenders.indexOf(contender)]![figure]);
+  const last = contenders.at(-1)?.system;
+  return contenders.map((contender) => {
+    const { system, client, kind } = contender;
+    const baselines = contenders.filter(
+      (other) => system === last && other.system !== last && (other.kind ?? kind) === kind,
+    );
+    const medians = FIGURES.map((figure) => [figure, Math.round(median(series(contender, figure)))]);
+    return {
+      ...title,
+      system: system.name,
+      client,
+      ...(Object.fromEntries(medians) as Sample),
+      ratios: Object.fromEntries(
+        baselines.map((other) => [other.system.name, formatRatio(series(contender), series(other))]),
+      ),
+      rounds: series(contender).map(Math.round),
+    };
+  });
+}
+
+/** A Markdown table, with a column of ratios for each system but the last. */
+export function pairedTable(rows: readonly PairedRow[]): string {
+  const others = [...new Set(rows.flatMap(({ ratios }) => Object.keys(ratios)))];
+  const headings = ["Workload", "Measure", "System", "Client", ...Object.values(HEADINGS)];
+  const lines = rows.map((row) => [
+    row.workload,
+    row.measure,
+    row.system,
+    row.client,
+    ...FIGURES.map((figure) => formatInteger(row[figure])),
+    ...others.map((name) => row.ratios[name] ?? ""),
+  ]);
+  return markdownTable([...headings, ...others.map((name) => `÷ ${name}`)], lines, 4);
 }
 
 /** The scheduler counts nanoseconds, whereas a process's own counters advance in steps of 10 ms. */

@@ -15,17 +15,27 @@ import { fileURLToPath } from "node:url";
 
 /** A system under test, its resource usage, and its lifecycle. */
 
+/** How the load generator reaches a system. */
+export interface Target {
+  /** The name of its client in the load generator. */
+  readonly client: string;
+  /** The generator spreads its requests over one client for each entry. DynamoKV's own takes a list with commas. */
+  readonly endpoints: readonly string[];
+  /** The directory of the checkout whose Go client is used. The default is the working tree. */
+  readonly checkout?: string;
+  /** Fields of that client's `Config`. */
+  readonly config?: Readonly<Record<string, unknown>>;
+}
+
 /** A running cluster of DynamoKV or of another database. */
-export interface SystemUnderTest {
+export interface SystemUnderTest extends Target {
   readonly name: string;
   /** A release number, or for DynamoKV a commit. */
   readonly version: string;
   /** What a reader needs to know about its configuration. */
   readonly settings: string;
-  /** The name of its client in the load generator. */
-  readonly client: string;
-  /** The addresses over which the load generator spreads its requests. */
-  readonly endpoints: readonly string[];
+  /** Further clients, which a comparison measures beside its own. */
+  readonly otherTargets?: readonly Target[];
   /** One process per node. */
   readonly pids: readonly number[];
   /** How many keys it stored before it started, if any. The benchmark then writes none before its gets. */
@@ -41,7 +51,7 @@ export const hasAllNodes = ({ pids }: SystemUnderTest): boolean =>
   pids.every((pid) => existsSync(`/proc/${pid}/exe`));
 
 /** The user and system time of all nodes so far, including their threads and their exited children. */
-export const cpuSecondsOf = (system: SystemUnderTest): number =>
+export const cpuSecondsOf = (system: Pick<SystemUnderTest, "pids">): number =>
   sumStatFields(system.pids, [14, 15, 16, 17]) / 100;
 
 /** The part of `cpuSecondsOf` that compiler threads have taken. */
@@ -153,6 +163,8 @@ export async function withSystems<System extends SystemUnderTest, T>(
     }
     return await work(running, interruption.signal);
   } finally {
+    // If one load has failed, the others are still running.
+    interruption.abort();
     await Promise.all(running.map((system) => system.stop()));
     rmSync(directory, { recursive: true, force: true });
     for (const signal of SIGNALS) process.off(signal, interrupt);

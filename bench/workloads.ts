@@ -45,6 +45,8 @@ export type Workload = keyof typeof WORKLOADS;
 /** The generator's modes besides get and put, for each client that has any. */
 const CHANGE_MODES: Readonly<Record<string, readonly Load["mode"][]>> = {
   dynamokv: ["overwrite", "get-put", "conditional", "increment"],
+  http: ["overwrite", "get-put", "conditional", "increment"],
+  "dynamokv-redis": ["overwrite"],
   cassandra: ["overwrite", "get-put", "conditional", "increment"],
   etcd: ["overwrite", "get-put", "conditional"],
 };
@@ -57,6 +59,8 @@ const LEVELS: Readonly<Record<string, readonly Level[]>> = {
     ["default", ""],
     ["pr=2&pw=2", "pr=2&pw=2"],
   ],
+  http: [["plain HTTP", ""]],
+  "dynamokv-redis": [["Redis", ""]],
   cassandra: [
     ["ONE", "ONE"],
     ["QUORUM", "QUORUM"],
@@ -69,7 +73,7 @@ const LEVELS: Readonly<Record<string, readonly Level[]>> = {
 export function levelsOf(client: string, workload: Workload): readonly Level[] {
   const { mode } = WORKLOADS[workload].load;
   if (!["get", "put", ...(CHANGE_MODES[client] ?? [])].includes(mode)) return [];
-  return mode === "conditional" ? [["linearizable", ""]] : LEVELS[client]!;
+  return mode === "conditional" && client !== "http" ? [["linearizable", ""]] : LEVELS[client]!;
 }
 
 /** The generator's flags for a system that stores `storedKeys` keys. `valueBytes` replaces the workload's size of values. */

@@ -40,7 +40,7 @@ export async function startDynamoKV(directory: string): Promise<SystemUnderTest>
     name: "DynamoKV",
     version,
     settings: `defaults; ${nodes.length} nodes, N=3, W=2, R=2`,
-    client: "dynamokv",
+    client: "http",
     endpoints: nodes.map(({ client }) => client),
     ...(await startServers(onHosts(servers), () =>
       awaitServing({ nodes, cluster, token, progress: console.error }),

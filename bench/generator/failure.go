@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 
+	dynamokv "dynamokv.io/client/go"
 	gocql "github.com/apache/cassandra-gocql-driver/v2"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
@@ -19,6 +20,7 @@ func (s httpStatus) Error() string { return fmt.Sprintf("HTTP %d", int(s)) }
 // Names the kind of a failure, with the same words for every system where they mean the same.
 func kindOfFailure(err error) string {
 	var status httpStatus
+	var fromClient *dynamokv.Error
 	var fromEtcd rpctypes.EtcdError
 	switch {
 	case errors.Is(err, errNoSuchKey), errors.Is(err, gocql.ErrNotFound), errors.Is(err, httpStatus(http.StatusNotFound)):
@@ -30,6 +32,8 @@ func kindOfFailure(err error) string {
 		return "unavailable"
 	case errors.As(err, &status):
 		return status.Error()
+	case errors.As(err, &fromClient):
+		return fromClient.Code
 	case errors.As(err, &fromEtcd):
 		return fromEtcd.Error()
 	}

@@ -2,7 +2,10 @@ module dynamokv.io/bench/generator
 
 go 1.27.0
 
+replace dynamokv.io/client/go => ../../client/go
+
 require (
+	dynamokv.io/client/go v0.0.0
 	github.com/apache/cassandra-gocql-driver/v2 v2.2.0
 	github.com/gomodule/redigo v1.9.3
 	go.etcd.io/etcd/api/v3 v3.6.16
@@ -11,6 +14,7 @@ require (
 )
 
 require (
+	github.com/coder/websocket v1.8.15 // indirect
 	github.com/coreos/go-semver v0.3.1 // indirect
 	github.com/coreos/go-systemd/v22 v22.5.0 // indirect
 	github.com/gogo/protobuf v1.3.2 // indirect

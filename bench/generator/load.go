@@ -94,10 +94,10 @@ func (l *load) begin() {
 	// Some clients connect on their first request, which should not count as latency. The key need not exist.
 	for _, s := range l.stores {
 		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-		if raw, isRaw := s.(rawNode); !isRaw {
-			s.get(ctx, l.key(1))
-		} else if *connect {
+		if raw, isRaw := s.(rawNode); isRaw && *connect {
 			raw.fillPool(ctx, l.key(1))
+		} else if !isRaw && !*isCold {
+			s.get(ctx, l.key(1))
 		}
 		cancel()
 	}

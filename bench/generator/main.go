@@ -14,7 +14,8 @@
 //	conditional  a linearizable put if the key exists
 //	increment    of a document's field, or of a counter
 //
-// All modes but ready and fill run in a closed loop, or in an open loop if -rates is given. They print every request as JSON.
+// All modes but ready and fill run in a closed loop, or in an open loop if -rates is given. They print every request as JSON,
+// with the CPU time that sending them took.
 package main
 
 import (
@@ -29,10 +30,11 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 )
 
-// A store is a client for one node of a system. Every error but errRejected and errSiblings counts as a failed request.
+// A store is one client of a system. Every error but errRejected and errSiblings counts as a failed request.
 type store interface {
 	put(ctx context.Context, key string, value []byte) error
 	get(ctx context.Context, key string) ([]byte, error)
@@ -69,23 +71,27 @@ var deadline = flag.Duration("deadline", 0, "the timeout of a request, which Dyn
 
 var level = flag.String("level", "", "Cassandra's consistency level, QUORUM if not set, or a query for DynamoKV, such as pr=2&pw=2")
 
+var isCold = flag.Bool("cold", false, "the clients start without connections")
+
 type openStore func(endpoint string, connections int) (store, error)
 
 var clients = map[string]openStore{
-	"cassandra": openCassandra,
-	"dynamokv":  openDynamoKV,
-	"etcd":      openEtcd,
-	"raw":       openRaw,
-	"redis":     openRedis,
+	"cassandra":      openCassandra,
+	"dynamokv":       openGoClient,
+	"dynamokv-redis": openRedisPort,
+	"etcd":           openEtcd,
+	"http":           openHTTP,
+	"raw":            openRaw,
+	"redis":          openRedis,
 }
 
 func main() {
 	var l load
 	client := flag.String("client", "", "the client library")
-	endpoints := flag.String("endpoints", "", "the nodes to send requests to, separated by spaces")
+	endpoints := flag.String("endpoints", "", "one entry for each client, separated by spaces")
 	gets := flag.Float64("gets", 0, "the share of requests that are gets, in a mode that changes keys")
 	isZipfian := flag.Bool("zipfian", false, "choose keys with YCSB's skew instead of uniformly")
-	seconds := flag.Int("seconds", 0, "how long to wait (ready) or to run each step; 0 is until standard input is closed")
+	seconds := flag.Float64("seconds", 0, "how long to wait (ready) or to run each step; 0 is until standard input is closed")
 	requests := flag.Int64("requests", 0, "ends a closed loop after this many requests, unless -seconds ends it first")
 	flag.IntVar(&l.valueBytes, "value-bytes", 1024, "the size of values")
 	flag.StringVar(&l.prefix, "prefix", "key", "the prefix of keys")
@@ -98,7 +104,7 @@ func main() {
 	if !known {
 		log.Fatal("unknown client")
 	}
-	duration := time.Duration(*seconds) * time.Second
+	duration := time.Duration(*seconds * float64(time.Second))
 	if *mode == "ready" {
 		for _, endpoint := range strings.Fields(*endpoints) {
 			if err := waitUntilReady(open, endpoint, duration); err != nil {
@@ -143,14 +149,24 @@ func main() {
 	}
 	prepareHellos()
 	l.begin()
+	cpuBefore := cpuTime()
 	if *rates == "" {
 		l.closedLoop(send, duration, *requests)
 	} else {
 		l.openLoop(send, duration, parseRates(*rates))
 	}
-	if err := json.NewEncoder(os.Stdout).Encode(l.requests); err != nil {
+	result := map[string]any{"cpuUs": (cpuTime() - cpuBefore).Microseconds(), "requests": l.requests}
+	if err := json.NewEncoder(os.Stdout).Encode(result); err != nil {
 		log.Fatal(err)
 	}
+}
+
+func cpuTime() time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		log.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
 func parseRates(text string) (rates []float64) {

@@ -18,8 +18,8 @@ import {
 } from "../system.ts";
 import { overloadChart } from "./chart.ts";
 import { describeProgress, isFlood, overloadReport, type OverloadResults, type Run } from "./report.ts";
-import { type Bench, runScenario, warmUp, warmUpHandshakes } from "./run.ts";
-import { redis, SCENARIOS, tls } from "./scenarios.ts";
+import { type Bench, runScenario, warmUp } from "./run.ts";
+import { SCENARIOS } from "./scenarios.ts";
 
 /** `make bench-overload`: measures how a cluster behaves when it receives more requests than it can serve. */
 
@@ -27,12 +27,16 @@ interface Options {
   readonly only?: readonly string[];
   readonly runs: number;
   readonly deadlineMs: number;
+  readonly slowedCapacity: number;
+  readonly short?: true;
   readonly commit?: string;
   readonly output: "text" | "json";
   readonly publish?: true;
 }
 
-const PUBLISHED_SCENARIOS = ["http-gets", "tls-gets", "redis-gets", "redis-tls", "go"];
+const PUBLISHED_SCENARIOS = Object.keys(SCENARIOS).filter((name) =>
+  /^(http-gets|tls-gets|redis-gets|redis-tls|go-.*)$/.test(name),
+);
 const CHART = join(BENCH_DIRECTORY, "overload.svg");
 
 const positive = (text: string): number => parseCount(text, { min: 1, max: 10_000_000 });
@@ -40,13 +44,20 @@ const positive = (text: string): number => parseCount(text, { min: 1, max: 10_00
 const program = new Command("npm run bench:overload --")
   .description(
     "Overloads a three-node cluster in several ways, each after measuring its capacity in a closed loop, with callers " +
-      "that never back off. Requires Linux and Go, and for their clients Python and Java. The load generator gets the " +
-      "last core and the nodes the others. A send lag above 250 ms means that the generator was overloaded too. Fails " +
-      "if DynamoKV has not recovered at the end of a phase that follows an overload.",
+      "that never back off. Requires Linux and Go, for their clients Python and Java, and root to slow the nodes. The " +
+      "load generator gets the last core and the nodes the others. Fails if a run is invalid because its generator fell " +
+      "behind, or if DynamoKV has not recovered at the end of a phase that follows an overload.",
   )
   .addOption(new Option("--only <scenario...>", "run only these").choices(Object.keys(SCENARIOS)))
   .option("--runs <n>", "run each scenario this many times in a row", positive, 1)
   .option("--deadline-ms <n>", "timeout of a request in an open loop", positive, 1_000)
+  .option(
+    "--slowed-capacity <n>",
+    "for the shipped clients, slow the nodes to about this many calls per second; lower it if a run is invalid",
+    positive,
+    2_000,
+  )
+  .option("--short", "shorten a flood from 36 s to 22 s, and the measurement of its capacity")
   .option("--commit <revision>", "measure this commit's nodes and clients instead of the working tree's")
   .addOption(new Option("--output <format>", "output format").choices(["text", "json"]).default("text"))
   .addOption(
@@ -54,7 +65,7 @@ const program = new Command("npm run bench:overload --")
       "--publish",
       `run ${PUBLISHED_SCENARIOS.join(", ")} three times each, write ${OVERLOAD_RESULTS}, and update the chart and the tables`,
     )
-      .conflicts(["only", "deadlineMs", "commit"])
+      .conflicts(["only", "deadlineMs", "short", "commit"])
       .implies({ runs: 3 }),
   );
 
@@ -64,24 +75,35 @@ async function main(options: Options): Promise<void> {
   const machine = describeMachine();
   await buildGenerator();
   const checkout = await prepareCheckout(options.commit);
+  if (options.commit !== undefined) await buildGenerator(checkout.directory);
+  const settings = {
+    checkout,
+    deadlineMs,
+    slowedCapacity: options.slowedCapacity,
+    isShort: options.short === true,
+  };
   const pinNodes = separateCores();
   const runs: Run[] = [];
   // The systems run one after the other, because an idle one also takes time from the nodes' core.
   const measure = async <System extends SystemUnderTest>(
     names: readonly string[],
     start: StartSystem<System>,
-    prepare: (system: System, bench: Bench) => Promise<Bench>,
+    prepare?: (system: System, bench: Bench) => Promise<Bench>,
   ): Promise<void> => {
     if (names.length === 0) return;
     await withSystems([start], async ([system], interrupted) => {
-      console.error(`warming up ${system!.name}`);
       pinNodes(system!.pids);
-      const bench = await prepare(system!, { system: system!, checkout, deadlineMs, interrupted });
-      for (const name of names.flatMap((each) => Array<string>(options.runs).fill(each))) {
-        const run = await runScenario(SCENARIOS[name]!, bench);
-        console.error(
-          `${runs.push(run)} of ${only.length * options.runs}, ${name}: ${describeProgress(run)}`,
-        );
+      const plain = { ...settings, system: system!, interrupted };
+      const bench = (await prepare?.(system!, plain)) ?? plain;
+      for (const name of names) {
+        console.error(`warming up ${system!.name} for ${name}`);
+        await warmUp(SCENARIOS[name]!, bench);
+        for (let i = 0; i < options.runs; i += 1) {
+          const run = await runScenario(SCENARIOS[name]!, bench);
+          console.error(
+            `${runs.push(run)} of ${only.length * options.runs}, ${name}: ${describeProgress(run)}`,
+          );
+        }
       }
     });
   };
@@ -94,19 +116,16 @@ async function main(options: Options): Promise<void> {
       const { password } = (await cluster.cli("user", "add", "bystander", "--write", "*")) as {
         password: string;
       };
-      const restart = async (): Promise<void> => pinNodes(await cluster.restartWithTls(bench.interrupted));
+      let { pids } = cluster;
+      const restart = async (): Promise<void> =>
+        pinNodes((pids = await cluster.restartWithTls(bench.interrupted)));
       await restart();
-      for (const target of [cluster, redis(cluster)]) await warmUp(target, bench);
-      await warmUpHandshakes(tls(cluster), bench);
-      return { ...bench, own: { cluster, restart, credentials: `bystander:${password}` } };
+      return { ...bench, own: { cluster, restart, pids: () => pids, credentials: `bystander:${password}` } };
     },
   );
   const failed = runs.filter(({ phases }) => phases.some(({ recoverySeconds }) => recoverySeconds === null));
-  await measure(
-    only.filter(isEtcd),
-    (directory, interrupted) =>
-      startPeer(etcd(["127.0.0.1", "127.0.0.2", "127.0.0.3"]), directory, interrupted),
-    (system, bench) => warmUp(system, bench).then(() => bench),
+  await measure(only.filter(isEtcd), (directory, interrupted) =>
+    startPeer(etcd(["127.0.0.1", "127.0.0.2", "127.0.0.3"]), directory, interrupted),
   );
   const date = new Date().toISOString().slice(0, 10);
   const results: OverloadResults = { date, machine, version: checkout.version, deadlineMs, runs };
@@ -120,6 +139,11 @@ async function main(options: Options): Promise<void> {
     writeFileSync(CHART, overloadChart(results));
     console.error(`wrote ${CHART}`);
   }
+  const invalid = runs.filter(({ isInvalid }) => isInvalid);
+  if (invalid.length > 0)
+    throw new Error(
+      `invalid, because the generator fell behind: ${invalid.map(({ title }) => title).join("; ")}`,
+    );
   if (failed.length > 0) throw new Error(`no recovery: ${failed.map(({ title }) => title).join("; ")}`);
 }
 

@@ -16,6 +16,10 @@ export interface OverloadResults {
 /** One run of one scenario. All rates are in requests per second. */
 export interface Run {
   readonly title: string;
+  /** The generator fell behind, so the run does not show what the nodes can do. */
+  readonly isInvalid?: boolean;
+  /** The CPU time that the nodes had together, if they were slowed. */
+  readonly nodeCores?: number | undefined;
   /** Undefined if the scenario is a closed loop, which has one phase. */
   readonly capacity: number | undefined;
   readonly phases: readonly PhaseResult[];
@@ -53,7 +57,7 @@ export interface Second {
 }
 
 /** A generator that sends requests this late is overloaded itself. */
-const MAX_SEND_LAG_MS = 250;
+export const MAX_SEND_LAG_MS = 250;
 
 export const isFlood = ({ phases }: Run): boolean => phases.length === FLOOD.length;
 
@@ -98,6 +102,8 @@ const ALL_FIGURES: readonly Figure[] = [
   ["Send lag, p99 ms", ({ phases }) => Math.max(...phases.map((each) => each.sendLagP99Ms)), formatInteger],
 ];
 
+const titleOf = ({ title, isInvalid }: Run): string => (isInvalid === true ? `${title} (invalid)` : title);
+
 /** Each row has the medians of some runs of one scenario. */
 function floodTable(figures: readonly Figure[], rows: readonly (readonly Run[])[]): string {
   const cells = (runs: readonly Run[]): string[] =>
@@ -108,7 +114,7 @@ function floodTable(figures: readonly Figure[], rows: readonly (readonly Run[])[
   const headings = ["Scenario", ...figures.map(([heading]) => heading)];
   return markdownTable(
     headings,
-    rows.map((runs) => [runs[0]!.title, ...cells(runs)]),
+    rows.map((runs) => [titleOf(runs[0]!), ...cells(runs)]),
     1,
   );
 }
@@ -116,17 +122,19 @@ function floodTable(figures: readonly Figure[], rows: readonly (readonly Run[])[
 export const describeConditions = ({ date, machine, version }: OverloadResults): string =>
   `Measured on ${date} on ${machine}, with DynamoKV at commit ${version}.`;
 
-export const describeProgress = ({ phases }: Run): string =>
-  `served ${phases.map(({ goodput }) => formatInteger(goodput)).join(", ")} per second`;
-
-/** The table for users, with the medians of each scenario's runs. */
-export function overloadSummary(results: OverloadResults): string {
-  const { runs } = results;
-  const rows = [...new Set(runs.map(({ title }) => title))].map((title) =>
-    runs.filter((run) => run.title === title),
-  );
-  return `${floodTable(FIGURES, rows)}\n\n${describeRun(results)}`;
+export function describeProgress({ isInvalid, capacity, nodeCores, phases }: Run): string {
+  const served = `served ${phases.map(({ goodput }) => formatInteger(goodput)).join(", ")} per second`;
+  const of = capacity === undefined ? "" : `, with a capacity of ${formatInteger(capacity)}`;
+  return `${served}${of}${nodeCores === undefined ? "" : ` on ${nodeCores} cores`}${isInvalid === true ? " (invalid)" : ""}`;
 }
+
+/** The table for users, with the medians of each scenario's runs. Invalid runs have a row of their own. */
+export function overloadSummary(results: OverloadResults): string {
+  return `${mediansTable(results.runs)}\n\n${describeRun(results)}`;
+}
+
+const mediansTable = (runs: readonly Run[]): string =>
+  floodTable(FIGURES, [...Map.groupBy(runs, titleOf).values()]);
 
 /** The table in bench/README.md. */
 export function overloadOverview(results: OverloadResults): string {
@@ -137,7 +145,7 @@ export function overloadOverview(results: OverloadResults): string {
     ),
     "",
     describeRun(results),
-    `Where the send lag is above ${MAX_SEND_LAG_MS} ms, the load generator was overloaded too.`,
+    `A run is invalid if its send lag is above ${MAX_SEND_LAG_MS} ms.`,
   ].join("\n");
 }
 
@@ -147,11 +155,15 @@ export function overloadReport(results: OverloadResults): string {
   const floods = runs.filter(isFlood).map((run) => [run]);
   const others = runs
     .filter((run) => !isFlood(run))
-    .map(({ title, capacity, phases: [phase] }) => {
+    .map((run) => {
+      const {
+        capacity,
+        phases: [phase],
+      } = run;
       const { offered, goodput, requests, rejected, failed, p99Ms, allServedSeconds, bystanders } = phase!;
       const [beside] = Object.values(bystanders);
       return [
-        title,
+        titleOf(run),
         capacity === undefined ? "" : formatInteger(capacity),
         ...[offered, goodput].map(formatInteger),
         ...[rejected / requests, failed / requests].map(percent),
@@ -164,6 +176,9 @@ export function overloadReport(results: OverloadResults): string {
   headings.push("All served after", "Other clients served", "Their p99 ms");
   return [
     floods.length > 0 ? `${floodTable(ALL_FIGURES, floods)}\n` : "",
+    floods.length > new Set(floods.flat().map(titleOf)).size
+      ? `Medians:\n\n${mediansTable(floods.flat())}\n`
+      : "",
     others.length > 0 ? `${markdownTable(headings, others, 1)}\n` : "",
     `- ${describeConditions(results)}`,
     `- The deadline was ${deadlineMs} ms. The goodput of a flood is a share of the capacity.`,

@@ -2,21 +2,31 @@ import { randomBytes } from "node:crypto";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { startCaller } from "../callers.ts";
+import { CpuCgroup, MIN_CORES } from "../cgroup.ts";
 import type { Checkout, Cluster } from "../cluster.ts";
 import { type Load, percentileMs, runGenerator, runLoad, type SentRequest } from "../generator.ts";
-import { BENCH_DIRECTORY, type SystemUnderTest } from "../system.ts";
-import { startCaller } from "./callers.ts";
-import type { PhaseResult, Run, Second, Summary } from "./report.ts";
-import type { Bystander, Phase, Scenario, Target } from "./scenarios.ts";
+import { BENCH_DIRECTORY, cpuSecondsOf, type SystemUnderTest, type Target } from "../system.ts";
+import { MAX_SEND_LAG_MS, type PhaseResult, type Run, type Second, type Summary } from "./report.ts";
+import { type Bystander, FLOOD, type Phase, type Scenario, SHORT_FLOOD, tls } from "./scenarios.ts";
 
 /** Runs one scenario of the overload benchmark. */
 
 export interface Bench {
   readonly system: SystemUnderTest;
   /** Set if the system is DynamoKV. The credentials are those of a second user. */
-  readonly own?: { readonly cluster: Cluster; readonly credentials: string; restart(): Promise<void> };
+  readonly own?: {
+    readonly cluster: Cluster;
+    readonly credentials: string;
+    /** Those of the nodes that run now. */
+    readonly pids: () => readonly number[];
+    restart(): Promise<void>;
+  };
   readonly checkout: Checkout;
   readonly deadlineMs: number;
+  /** Per second. Nodes that are slowed get about this capacity. */
+  readonly slowedCapacity: number;
+  readonly isShort: boolean;
   readonly interrupted: AbortSignal;
 }
 
@@ -27,32 +37,45 @@ const OPEN_LOOP_CONNECTIONS = 1_024;
 const PREPARED_HANDSHAKES = 2_000;
 const RATES = { bystander: 40, newClients: 20, stranger: 300 };
 /** The closed loop before each run. V8 optimizes the scenario's own code paths during the warm-up. */
-const CAPACITY_SECONDS = { warmup: 2, measured: 4 };
+const CAPACITY_SECONDS = { full: { warmup: 2, measured: 4 }, short: { warmup: 1, measured: 2 } };
 /** A cluster has recovered once this share of the requests succeeds in every remaining second. */
 const RECOVERED_SHARE = 0.95;
 const IMPORTED_KEYS = 20_000;
 
-export async function warmUp(target: Target, { interrupted }: Bench): Promise<void> {
-  await runGenerator(target, { ...DEFAULT_LOAD, mode: "fill" }, interrupted);
-  await runGenerator(target, { ...DEFAULT_LOAD, mode: "mixed", requests: 25_000 }, interrupted);
-}
+const targetOf = ({ target }: Scenario, { system, own, checkout }: Bench): Target =>
+  typeof target === "function" ? target(own!.cluster, checkout) : system;
 
-/** The code that accepts connections must be compiled too. */
-export async function warmUpHandshakes(target: Target, { interrupted }: Bench): Promise<void> {
-  const load = { mode: "get", connections: 16, requests: 3_000, "close-after": "response" } as const;
+/** Stores the keys, and lets the nodes compile the code that a scenario needs. */
+export async function warmUp(scenario: Scenario, bench: Bench): Promise<void> {
+  const { system, own, checkout, interrupted } = bench;
+  const all = targetOf(scenario, bench);
+  const target = { ...all, endpoints: all.endpoints.slice(0, 3) };
+  const isRedis = /^rediss?:/.test(target.endpoints[0]!);
+  await runGenerator(isRedis ? target : system, { ...DEFAULT_LOAD, mode: "fill" }, interrupted);
+  const load =
+    scenario.capacity === "get"
+      ? ({ mode: "get", requests: 30_000 } as const)
+      : ({ mode: "mixed", requests: 15_000 } as const);
   await runGenerator(target, { ...DEFAULT_LOAD, ...load }, interrupted);
+  // The code that accepts connections must be compiled too.
+  const handshakes = { mode: "get", connections: 16, requests: 1_500, "close-after": "response" } as const;
+  if (own) await runGenerator(tls(own.cluster, checkout), { ...DEFAULT_LOAD, ...handshakes }, interrupted);
 }
 
 export async function runScenario(scenario: Scenario, bench: Bench): Promise<Run> {
-  const { title, load, bystanders = [], stranger, phases = [DEFAULT_PHASE] } = scenario;
-  const { system, own, interrupted } = bench;
-  const target = typeof scenario.target === "function" ? scenario.target(own!.cluster) : system;
+  const { title, load, bystanders = [], stranger } = scenario;
+  const { system, own, checkout, interrupted } = bench;
+  const phases =
+    bench.isShort && scenario.phases === FLOOD ? SHORT_FLOOD : (scenario.phases ?? [DEFAULT_PHASE]);
+  const target = targetOf(scenario, bench);
+  using resources = new DisposableStack();
   const hasOwnKeys = load !== "import" && load.prefix !== undefined;
   if (hasOwnKeys && load.mode !== "increment")
     await runGenerator(system, { ...DEFAULT_LOAD, ...load, mode: "fill" }, interrupted);
   // The nodes must have finished the previous scenario's work.
   await sleep(1_000);
-  const start = await prepareLoad(scenario, target, bench);
+  const start = await prepareLoad(scenario, target, bench, resources);
+  const nodeCores = scenario.isSlowed && (await slowDown(scenario.capacity!, target, bench, resources));
   // The capacity is measured for each run, because the speed of a virtual machine varies from minute to minute.
   const capacity = scenario.capacity && (await measureCapacity(scenario.capacity, target, bench));
   if (scenario.isCold) await own!.restart();
@@ -64,11 +87,13 @@ export async function runScenario(scenario: Scenario, bench: Bench): Promise<Run
   // Without `seconds`, an open loop runs until the load has ended.
   const beside = (to: Target, rate: number, more: Load): Promise<SentRequest[]> =>
     runLoad(to, { ...DEFAULT_LOAD, ...openLoop([rate], bench), seconds: 0, ...more }, interrupted, running);
-  const firstNode = { ...target, endpoints: target.endpoints.slice(0, 1) };
+  // Only the raw client can open its connections beforehand, or one for each get.
+  const ports = target.client === "dynamokv" ? tls(own!.cluster, checkout) : target;
+  const firstNode = { ...ports, endpoints: ports.endpoints.slice(0, 1) };
   const user = own && { credentials: own.credentials };
   const startBystander: Record<Bystander, () => Promise<SentRequest[]>> = {
     connected: () =>
-      beside(target, RATES.bystander, { mode: "mixed", connections: 16, connect: true, ...user }),
+      beside(ports, RATES.bystander, { mode: "mixed", connections: 16, connect: true, ...user }),
     "new clients": () => beside(firstNode, RATES.newClients, { mode: "get", "close-after": "response" }),
     "another user": () => beside(system, RATES.bystander, { mode: "mixed", ...user }),
     "the same user": () => beside(system, RATES.bystander, { mode: "mixed" }),
@@ -103,7 +128,8 @@ export async function runScenario(scenario: Scenario, bench: Bench): Promise<Run
       })
     : [{ ...summarizePhase(0, lastEndUs(requests) / 1e6), allServedSeconds: secondsToServeAll(requests) }];
   const failedLivenessProbes = probesMs.filter((ms) => ms === Infinity).length;
-  return { title, capacity, phases: results, timeline, failedLivenessProbes };
+  const isInvalid = results.some(({ sendLagP99Ms }) => sendLagP99Ms > MAX_SEND_LAG_MS);
+  return { title, isInvalid, capacity, nodeCores, phases: results, timeline, failedLivenessProbes };
 }
 
 /** Takes a rate for each second. */
@@ -119,10 +145,16 @@ async function prepareLoad(
   { load, caller }: Scenario,
   target: Target,
   bench: Bench,
+  resources: DisposableStack,
 ): Promise<(rates: readonly number[]) => Promise<SentRequest[]>> {
   if (load === "import") return () => importKeys(bench.own!.cluster);
-  if (caller !== undefined)
-    return startCaller(caller.language, { ...bench, ...caller, ...target }, bench.interrupted);
+  if (caller !== undefined) {
+    const program = resources.use(
+      await startCaller(caller.language, bench.checkout, target.endpoints, bench.interrupted),
+    );
+    await program.loop({ ...DEFAULT_LOAD, mode: "overwrite", prefix: "key", connections: 64, seconds: 10 });
+    return (rates) => program.offer(rates, caller.hasDeadline ? bench.deadlineMs : undefined);
+  }
   const closedLoop = load.requests === undefined && { seconds: load.seconds ?? DEFAULT_PHASE.seconds };
   const hellos = /^(https|rediss):/.test(target.endpoints[0]!) ? PREPARED_HANDSHAKES : 0;
   return (rates) =>
@@ -133,13 +165,34 @@ async function prepareLoad(
     );
 }
 
-async function measureCapacity(mode: "get" | "put", target: Target, bench: Bench): Promise<number> {
-  const { warmup, measured } = CAPACITY_SECONDS;
-  const sent = await runLoad(
-    target,
-    { ...DEFAULT_LOAD, mode, seconds: warmup + measured },
-    bench.interrupted,
-  );
+/** Limits the nodes' CPU time, until `resources` is disposed of. Returns the cores left to them, if it had to. */
+async function slowDown(
+  mode: "get" | "put",
+  target: Target,
+  bench: Bench,
+  resources: DisposableStack,
+): Promise<number | undefined> {
+  const pids = bench.own!.pids();
+  const [startSeconds, cpuSeconds] = [process.uptime(), cpuSecondsOf({ pids })];
+  const capacity = await measureCapacity(mode, target, bench, { warmup: 0, measured: 2 });
+  if (capacity <= bench.slowedCapacity) return undefined;
+  const usedCores = (cpuSecondsOf({ pids }) - cpuSeconds) / (process.uptime() - startSeconds);
+  const cores = Math.max(MIN_CORES, Number(((usedCores * bench.slowedCapacity) / capacity).toFixed(2)));
+  const cgroup = resources.use(new CpuCgroup());
+  for (const pid of pids) cgroup.add(pid);
+  cgroup.limit(cores);
+  return cores;
+}
+
+async function measureCapacity(
+  mode: "get" | "put",
+  target: Target,
+  bench: Bench,
+  { warmup, measured } = CAPACITY_SECONDS[bench.isShort ? "short" : "full"],
+): Promise<number> {
+  const connections = Math.max(DEFAULT_LOAD.connections, target.endpoints.length);
+  const load = { ...DEFAULT_LOAD, mode, connections, seconds: warmup + measured };
+  const sent = await runLoad(target, load, bench.interrupted);
   const served = sent.filter((each) => isGood(each) && each.dueUs >= warmup * 1e6).length;
   if (served === 0) throw new Error("cannot measure the capacity: no request succeeded");
   return served / measured;

@@ -1,11 +1,11 @@
-import type { Cluster } from "../cluster.ts";
+import type { Language } from "../callers.ts";
+import { CA_FILE, type Checkout, type Cluster, goClients } from "../cluster.ts";
 import type { Load } from "../generator.ts";
-import type { Language } from "./callers.ts";
+import type { Target } from "../system.ts";
 
 /** The loads of the overload benchmark. */
 
-export type Target = Pick<Cluster, "client" | "endpoints">;
-type TargetOf = (cluster: Cluster) => Target;
+type TargetOf = (cluster: Cluster, checkout: Checkout) => Target;
 
 /** A load in percent of the capacity. */
 export interface Phase {
@@ -28,9 +28,12 @@ export interface Scenario {
   readonly bystanders?: readonly Bystander[];
   /** How somebody else ends the 300 connections per second that they open to the first node meanwhile. */
   readonly stranger?: Pick<Load, "close-after" | "resets">;
+  /** The default is plain HTTP. */
   readonly target?: TargetOf | "etcd";
   /** The open loop goes through a shipped client, and not through the generator. */
   readonly caller?: { readonly language: Language; readonly hasDeadline: boolean };
+  /** The nodes are slowed, because the client could not offer four times their full capacity from one core. */
+  readonly isSlowed?: true;
   /** The nodes are restarted first. */
   readonly isCold?: true;
 }
@@ -44,6 +47,12 @@ export const FLOOD: readonly Phase[] = [
   { percent: 50, seconds: 5 },
 ];
 
+/** The flood of `--short`. */
+export const SHORT_FLOOD: readonly Phase[] = FLOOD.map(({ percent }) => ({
+  percent,
+  seconds: percent > 100 ? 5 : 4,
+}));
+
 const raw =
   (scheme: string, ports: "endpoints" | "tlsEndpoints" | "redisEndpoints"): TargetOf =>
   (cluster) => ({
@@ -52,7 +61,7 @@ const raw =
   });
 const http = raw("http", "endpoints");
 export const tls = raw("https", "tlsEndpoints");
-export const redis = raw("redis", "redisEndpoints");
+const redis = raw("redis", "redisEndpoints");
 
 /** The generator has a pool for each entry. */
 const separateClients = (count: number, endpoints: readonly string[]): Target => ({
@@ -69,9 +78,22 @@ const flood = (title: string, mode: "get" | "put", target: TargetOf | "etcd"): S
   target,
 });
 
+/** Many small clients, as the pods of an application are. */
+const fleet = (clients: number, mode: "get" | "put"): Scenario => ({
+  ...flood(`${mode === "get" ? "Gets" : "Puts"} of ${clients} Go clients`, mode, (cluster, checkout) => ({
+    ...goClients(clients, cluster.tlsEndpoints, checkout),
+    config: { CAFile: CA_FILE },
+  })),
+  load: { mode, cold: true },
+  isSlowed: true,
+});
+
+const LANGUAGES: Readonly<Record<Language, string>> = { node: "Node.js", python: "Python", java: "Java" };
+
 const shipped = (language: Language, hasDeadline = true): Scenario => ({
-  ...flood(`Puts of the ${language} client${hasDeadline ? "" : ", no deadline"}`, "put", tls),
+  ...flood(`Puts of the ${LANGUAGES[language]} client${hasDeadline ? "" : ", no deadline"}`, "put", tls),
   caller: { language, hasDeadline },
+  isSlowed: true,
 });
 
 const halfLoad = (title: string, more: Partial<Scenario>): Scenario => ({
@@ -84,17 +106,21 @@ const halfLoad = (title: string, more: Partial<Scenario>): Scenario => ({
   ...more,
 });
 
+const goClient: TargetOf = (cluster, checkout) => goClients(4, cluster.endpoints, checkout);
+
 const hotKey = (title: string, mode: Load["mode"], bucket = "bench"): Scenario => ({
   title: `Hot key: ${title}`,
   load: { mode, bucket, prefix: `hot-${mode}`, keys: 1 },
   capacity: mode === "get" ? "get" : "put",
+  target: goClient,
+  isSlowed: true,
   bystanders: ["the same user"],
 });
 
 const patient = (protocol: string, target: TargetOf): Scenario => ({
   title: `1,500 patient ${protocol} clients connect at once`,
   load: { mode: "get", connections: 1_500, seconds: 15 },
-  target: (cluster) => separateClients(1_500, target(cluster).endpoints),
+  target: (cluster, checkout) => separateClients(1_500, target(cluster, checkout).endpoints),
   bystanders: ["new clients"],
 });
 
@@ -114,14 +140,18 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     bystanders: ["connected"],
     target: tls,
   },
-  go: shipped("Go"),
-  node: shipped("Node.js"),
-  python: shipped("Python"),
-  java: shipped("Java"),
-  "go-defaults": shipped("Go", false),
-  "node-defaults": shipped("Node.js", false),
-  "python-defaults": shipped("Python", false),
-  "java-defaults": shipped("Java", false),
+  "go-4-gets": fleet(4, "get"),
+  "go-4-puts": fleet(4, "put"),
+  "go-64-gets": fleet(64, "get"),
+  "go-64-puts": fleet(64, "put"),
+  "go-256-gets": fleet(256, "get"),
+  "go-256-puts": fleet(256, "put"),
+  node: shipped("node"),
+  python: shipped("python"),
+  java: shipped("java"),
+  "node-defaults": shipped("node", false),
+  "python-defaults": shipped("python", false),
+  "java-defaults": shipped("java", false),
   "etcd-gets": flood("Gets of etcd", "get", "etcd"),
   "etcd-puts": flood("Puts of etcd", "put", "etcd"),
   "no-keep-alive": halfLoad("a TLS connection for each get", {
@@ -138,7 +168,13 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     load: { mode: "put", requests: 500, connections: 500 },
     target: ({ client, endpoints }) => ({ client, endpoints: endpoints.slice(0, 1) }),
   },
-  "noisy-user": { title: "Noisy user", load: { mode: "put" }, capacity: "put", bystanders: ["another user"] },
+  "noisy-user": {
+    title: "Noisy user",
+    load: { mode: "put" },
+    capacity: "put",
+    bystanders: ["another user"],
+    target: http,
+  },
   "large-values": {
     title: "96 clients that put 1 MiB values",
     load: { mode: "put", connections: 96, "value-bytes": 1024 * 1024 },
@@ -170,7 +206,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     title: "1,000 TLS clients reconnect at once to a restarted node",
     load: { mode: "get", requests: 1_000, connections: 1_000, deadline: "5s" },
     bystanders: ["new clients"],
-    target: (cluster) => separateClients(1_000, tls(cluster).endpoints.slice(0, 1)),
+    target: (cluster, checkout) => separateClients(1_000, tls(cluster, checkout).endpoints.slice(0, 1)),
     isCold: true,
   },
   patient: patient("TLS", tls),

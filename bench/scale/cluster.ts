@@ -36,7 +36,7 @@ export class MeasuredCluster implements SystemUnderTest {
   readonly name: string;
   readonly version: string;
   readonly settings: string;
-  readonly client = "dynamokv";
+  readonly client = "http";
   readonly preloadedKeys: number | undefined;
   readonly memoryLimitMib: number | undefined;
   pids: readonly number[] = [];

@@ -3,11 +3,12 @@ import { join } from "node:path";
 import { Command, Option } from "commander";
 import { format } from "prettier";
 import { parseCount } from "../../cli/global-options.ts";
+import { generatorFor } from "../clients.ts";
 import { BENCH_PORT_OFFSET, type Checkout, prepareCheckout, startCluster } from "../cluster.ts";
 import { showProgress } from "../comparison.ts";
 import { buildGenerator, STORED_KEYS } from "../generator.ts";
 import { median } from "../median.ts";
-import { comparePaired, cpuUsOf, QUIET_NODES } from "../paired.ts";
+import { comparePaired, cpuUsOf, pairedTable, QUIET_NODES } from "../paired.ts";
 import { etcd } from "../peers/etcd.ts";
 import { startPeer } from "../peers/peer.ts";
 import type { preload } from "../preload.ts";
@@ -100,10 +101,14 @@ async function main(options: Options): Promise<void> {
       valueBytes: VALUE_BYTES,
       rounds,
       warmupRequests: 10_000,
-      jitSeconds: 0,
+      measures: ["cpu"],
       seconds: 0,
+    } as const;
+    const contenders = filled.map((store) => generatorFor(store, store, interrupted));
+    return {
+      listings,
+      puts: only.includes("puts") ? pairedTable(await comparePaired(contenders, plan)) : "",
     };
-    return { listings, puts: only.includes("puts") ? await comparePaired(filled, plan, interrupted) : "" };
   });
   if (options.output === "json") return console.log(JSON.stringify(report));
   const rows = report.listings.map(({ listing, system, keys: listed, ms, cpuMs }) => [
