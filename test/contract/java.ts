@@ -3,11 +3,14 @@ import { once } from "node:events";
 import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
+import { setImmediate } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
-import { ScriptedServer } from "../support/clients/scripted-server.ts";
+import { BINARY_SIBLINGS_TYPE } from "../../common/api/http.ts";
+import { FrameType, MAX_FRAME_BODY_BYTES } from "../../common/api/stream.ts";
+import { binarySiblings, type Script, ScriptedServer } from "../support/clients/scripted-server.ts";
 import { reservePorts } from "../support/real/free-ports.ts";
 import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 import { readBlocks } from "../support/shell-blocks.ts";
@@ -94,8 +97,14 @@ describe("the Java client in an application", function () {
 
   describe("on the module path", () => {
     const modules = `${FILES}/classes:${FILES}/lib:${FILES}/test-lib`;
-    const run = (main: string): Promise<string> =>
-      shell(`exec java -Xmx256m -Djdk.net.hosts.file=hosts -p ${modules}:tests -m tests/tests.${main}`);
+    const java = `java -Xmx256m -Djdk.net.hosts.file=hosts -p ${modules}:tests`;
+    const run = (main: string, endpoint = env.DYNAMOKV_ENDPOINTS): Promise<string> =>
+      shell(`DYNAMOKV_ENDPOINTS=${endpoint} exec ${java} -m tests/tests.${main}`);
+
+    async function runScripted(main: string, script: Script): Promise<void> {
+      const server = await ScriptedServer.start(script);
+      await run(main, server.endpoint).finally(() => server.stop());
+    }
 
     before(async () => {
       writeFileSync(path.join(scratch, "hosts"), "127.0.0.2 db.example\n127.0.0.1 db.example\n");
@@ -106,6 +115,38 @@ describe("the Java client in an application", function () {
 
     it("converts JSON without changing it, or refuses", () => run("JsonTest"));
     for (const [method, name] of Object.entries(CLIENT_TESTS)) it(name, () => run(`ClientTest ${method}`));
+
+    it("lets no line break into the head of a frame", () => run("StreamTest lineBreak"));
+    it("does not hold calls back for a virtual thread that cannot run", () => run("StreamTest busyCarrier"));
+
+    it("puts the calls of threads that it has woken together into few messages", async () => {
+      const head = `200\ncontent-type:${BINARY_SIBLINGS_TYPE}`;
+      const { body } = binarySiblings([]);
+      let [calls, messages] = [0, 0];
+      await runScripted("StreamTest inStep", ({ call }) => {
+        const { stream } = call!;
+        if (calls++ === 0) stream.webSocket.on("message", () => messages++);
+        if (calls % 16 > 0) return "no_response";
+        stream.send(...stream.open.keys().map((call) => ({ type: FrameType.response, call, head, body })));
+        stream.open.clear();
+        return "no_response";
+      });
+      expect(messages).to.be.below(calls / 2);
+    });
+
+    it("survives parts and a message on a stream that are larger than its heap", () =>
+      runScripted("StreamTest hugeResponses", async ({ call, target }, count) => {
+        const part = Buffer.alloc(MAX_FRAME_BODY_BYTES);
+        const { stream } = call!;
+        const isPart = target.includes("parts");
+        // The third request is the second attempt for the message, on a new stream.
+        for (let i = 0; i < 5_000 && count <= 2 && !call!.isCanceled && !stream.isEnded; i++) {
+          if (isPart) call!.sendPart(part);
+          else stream.webSocket.send(part, { fin: false });
+          await setImmediate();
+        }
+        return binarySiblings([]);
+      }));
   });
 
   it("follows a feature flag as the guide says, and keeps it after a typo", async () => {

@@ -34,7 +34,7 @@ public final class Driver {
       long id, String client, String[] endpoints, Long timeoutMs, String call, String bucket, String key, String value,
       String context, String ifMatch, boolean ifAbsent, boolean consistent, long holdMs, boolean cancelable,
       boolean repeats, Long ttlSeconds, boolean binding, String caFile, String user, String password, int times,
-      Boolean routing, Long deadlineMs) {}
+      Boolean routing, Boolean stream, Long deadlineMs) {}
 
   private static final Gson GSON = new Gson();
   private static final PrintStream OUT = new PrintStream(System.out, true, UTF_8);
@@ -53,6 +53,7 @@ public final class Driver {
     if (command.caFile != null) builder.caFile(Path.of(command.caFile));
     if (command.user != null) builder.credentials(command.user, command.password);
     if (command.routing != null) builder.routing(command.routing);
+    if (command.stream != null) builder.stream(command.stream);
     if (command.timeoutMs != null) builder.timeout(Duration.ofMillis(command.timeoutMs));
     db = builder.build();
   }

@@ -239,6 +239,7 @@ public final class ClientTest {
   static String serve(HttpHandler handler) throws IOException {
     var server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
     server.createContext("/", handler);
+    server.createContext("/v1/stream", upgrade -> upgrade.sendResponseHeaders(404, -1));
     server.setExecutor(Executors.newCachedThreadPool());
     server.start();
     return "http://127.0.0.1:" + server.getAddress().getPort();

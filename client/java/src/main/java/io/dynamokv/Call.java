@@ -5,6 +5,7 @@ import java.util.Map;
 import java.util.UUID;
 import java.util.function.BooleanSupplier;
 import java.util.function.Function;
+import java.util.regex.Matcher;
 import java.util.stream.Collectors;
 import okhttp3.Headers;
 
@@ -17,6 +18,8 @@ final class Call<T> {
   final String method;
   /** The path and the query, to which an attempt appends {@code timeout_ms}. */
   final String target;
+  /** The bucket and the key, also of an item. Null for any other path. */
+  final String key;
   final Headers headers;
   /** Null if there is none. */
   final byte[] body;
@@ -26,6 +29,8 @@ final class Call<T> {
   Kind kind = Kind.ORDINARY;
   /** Whether it is sent at once, however many calls are in flight. A watch always is. */
   boolean skipsQueue;
+  /** Whether it comes from generated code, whose headers may have no place on a stream. */
+  boolean isGenerated;
   /** The endpoints to try first, unless they are being avoided. */
   List<String> preferred = List.of();
   /** The endpoint that has returned the result. Null until then. */
@@ -48,9 +53,17 @@ final class Call<T> {
     this.target = query.entrySet().stream()
         .map(parameter -> parameter.getKey() + "=" + parameter.getValue() + "&")
         .collect(Collectors.joining("", path + "?", ""));
+    Matcher names = Router.KEY_PATH.matcher(path);
+    key = names.lookingAt() ? names.group(1) + "/" + names.group(2) : null;
     this.headers = headers;
     this.body = body;
     this.parser = parser;
+  }
+
+  /** Rule 22. */
+  boolean fitsStream() {
+    return kind == Kind.ORDINARY && key != null && !isGenerated && (body == null || body.length <= Frame.MAX_BODY_BYTES)
+        && target.length() + headers.byteCount() <= Frame.MAX_HEAD_BYTES;
   }
 
   /** A renewal does not count, because it can be repeated freely. */

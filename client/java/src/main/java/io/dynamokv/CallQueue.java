@@ -9,11 +9,10 @@ import java.util.Map;
 import java.util.TreeSet;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
-import java.util.regex.Matcher;
 
 /**
  * Limits the calls in flight, by rule 11 of docs/reference/client-contract.md. Otherwise each call of a burst would
- * open a connection, and the node would spend its time on handshakes.
+ * open a connection, and the node would spend its time on handshakes. Each endpoint has another for its window (rule 24).
  */
 final class CallQueue {
   /** The queue stands if its oldest call is this much older than its newest. A younger call is fresh. */
@@ -27,18 +26,19 @@ final class CallQueue {
 
   /**
    * @param turn opens when the call may begin
-   * @param writtenKey the bucket and the key that the call writes or renews, or null
+   * @param key that of the call, or null
+   * @param isWrite also true for a renewal
    * @param turns how many the queue had given when the call arrived. Calls that were queued at once share it.
    */
-  record Ticket(CountDownLatch turn, long number, String writtenKey, long sinceMs, long turns) {}
+  record Ticket(CountDownLatch turn, long number, String key, boolean isWrite, long sinceMs, long turns) {}
 
-  private final int limit;
   private final long timeoutMs;
   private final TreeSet<Ticket> waiting = new TreeSet<>(Comparator.comparingLong(Ticket::number));
   /** The waiting calls that may overtake, because no write to their key was waiting when they arrived. */
   private final TreeSet<Ticket> independent = new TreeSet<>(waiting.comparator());
   /** How many of the waiting calls write each key. */
   private final Map<String, Integer> writes = new HashMap<>();
+  private int limit;
   private boolean isRecheckPending;
   private int running;
   private long tickets;
@@ -55,13 +55,27 @@ final class CallQueue {
 
   /** Pass the ticket to {@link #leave}, whether its turn has come or not. */
   synchronized Ticket enter(Call<?> call) {
-    Matcher names = Router.KEY_PATH.matcher(call.target);
-    String key = names.lookingAt() ? names.group(1) + "/" + names.group(2) : null;
-    var ticket = new Ticket(new CountDownLatch(1), tickets++, call.isStamped() ? key : null, monotonicMs(), turns);
+    return add(call, tickets++, monotonicMs());
+  }
+
+  /**
+   * The same for a call that has come through another queue, like all others here. It keeps its age and its place in
+   * the order, because the threads that leave that queue together race to this one.
+   */
+  synchronized Ticket enter(Call<?> call, Ticket earlier) {
+    return add(call, earlier.number, earlier.sinceMs);
+  }
+
+  private Ticket add(Call<?> call, long number, long sinceMs) {
+    String key = call.key;
+    var ticket = new Ticket(new CountDownLatch(1), number, key, call.isStamped(), sinceMs, turns);
     waiting.add(ticket);
     // A call without a key, such as a listing, can read any key, so it never overtakes.
     if (key != null && !writes.containsKey(key)) independent.add(ticket);
-    if (ticket.writtenKey != null) writes.merge(key, 1, Integer::sum);
+    if (key != null && ticket.isWrite) {
+      writes.merge(key, 1, Integer::sum);
+      independent.tailSet(ticket, false).removeIf(later -> later.key.equals(key));
+    }
     admit();
     return ticket;
   }
@@ -76,11 +90,26 @@ final class CallQueue {
     }
   }
 
+  synchronized int limit() {
+    return limit;
+  }
+
+  /** The calls that are in flight beyond a lower limit go on. */
+  synchronized void setLimit(int calls) {
+    limit = calls;
+    admit();
+  }
+
+  /** How many calls are in flight or waiting. */
+  synchronized int size() {
+    return running + waiting.size();
+  }
+
   /** Returns whether the call was waiting. */
   private boolean remove(Ticket ticket) {
     if (!waiting.remove(ticket)) return false;
     independent.remove(ticket);
-    writes.computeIfPresent(ticket.writtenKey, (_, count) -> count == 1 ? null : count - 1);
+    if (ticket.isWrite) writes.computeIfPresent(ticket.key, (_, count) -> count == 1 ? null : count - 1);
     return true;
   }
 

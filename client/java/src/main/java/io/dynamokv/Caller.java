@@ -4,19 +4,16 @@ import static io.dynamokv.ClusterClock.monotonicMs;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import com.google.gson.JsonObject;
-import com.google.gson.JsonPrimitive;
 import java.util.ArrayList;
 import java.util.EnumMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
+import java.util.regex.Pattern;
 import okhttp3.Headers;
-import okhttp3.Request;
-import okhttp3.RequestBody;
 
 /** Makes the attempts of a call. The numbered rules are those of docs/reference/client-contract.md. */
 final class Caller {
@@ -38,6 +35,10 @@ final class Caller {
   private static final long CHECK_MS = 50;
   /** The same in the queue, where thousands of threads may wait. An interrupt is still noticed at once. */
   private static final long QUEUE_CHECK_MS = 1_000;
+  /** How long a write on a stream waits for the node to confirm that it is given up, after a timeout or a cancellation. */
+  private static final long CONFIRM_TIMEOUT_MS = 250;
+  private static final long CONFIRM_CANCEL_MS = 50;
+  private static final Pattern UNIX_MS = Pattern.compile("\\d{1,15}");
 
   private final Endpoints endpoints;
   private final Connections connections;
@@ -47,19 +48,21 @@ final class Caller {
   private final Map<Call.Kind, CallQueue> queues = new EnumMap<>(Call.Kind.class);
   private final Map<Call.Kind, RetryBudget> budgets = new EnumMap<>(Call.Kind.class);
   private final long queueTimeoutMs;
+  private final boolean usesStreams;
   private final Supplier<String> login;
   private volatile String authorization;
   private volatile boolean isClosed;
 
   /** The binding's endpoints are the results of {@link Endpoints#parse}. */
-  Caller(Binding binding, int maxConcurrency, long queueTimeoutMs) {
+  Caller(Binding binding, int maxConcurrency, long queueTimeoutMs, boolean usesStreams) {
     endpoints = new Endpoints(binding.endpoints());
-    connections = new Connections(binding.caFile());
+    connections = new Connections(binding.caFile(), queueTimeoutMs);
     for (var kind : Call.Kind.values()) {
       queues.put(kind, new CallQueue(kind == Call.Kind.WATCH ? Integer.MAX_VALUE : maxConcurrency, queueTimeoutMs));
       budgets.put(kind, new RetryBudget());
     }
     this.queueTimeoutMs = queueTimeoutMs;
+    this.usesStreams = usesStreams;
     login = binding.login();
     authorization = login.get();
     router = binding.routing() ? Router.create(endpoints.urls, authorization != null, this::fetchTable, this::probe) : null;
@@ -76,7 +79,7 @@ final class Caller {
     var call = new Call<>("HEAD", "/v1/time", Map.of(), Headers.of(), null, reply -> reply.status() == 200);
     // An attempt gets half of this.
     call.timeoutMs = 2 * PROBE_MS;
-    var run = new Run<>(call);
+    var run = new Run<>(call, null);
     run.route = route;
     try {
       return run.attempt(call, route.endpoint()) ? null : route.endpoint() + " is not a node";
@@ -87,15 +90,14 @@ final class Caller {
 
   /** Throws DynamoException. A call that has failed can be passed again, and then continues its attempts. */
   <T> T execute(Call<T> call) {
-    if (call.skipsQueue) return new Run<>(call).finish();
+    if (call.skipsQueue) return new Run<>(call, null).finish();
     CallQueue queue = queues.get(call.kind);
     CallQueue.Ticket ticket = queue.enter(call);
     try {
       if (await(ticket.turn(), monotonicMs() + queueTimeoutMs, QUEUE_CHECK_MS, call.isCanceled))
-        return new Run<>(call).finish();
+        return new Run<>(call, ticket).finish();
       if (isAborted(call.isCanceled)) throw notSent(call, "aborted", whyAborted());
-      throw notSent(call, "client_busy", "the call was not sent within " + queueTimeoutMs + " ms (" + queue
-          + "); make fewer concurrent calls, or raise the builder's queueTimeout");
+      throw notSent(call, "client_busy", whyBusy(queue));
     } finally {
       queue.leave(ticket);
     }
@@ -114,7 +116,7 @@ final class Caller {
   void close() {
     if (router != null) router.close();
     isClosed = true;
-    connections.closeAllIdle();
+    connections.close();
   }
 
   boolean isClosed() {
@@ -138,6 +140,11 @@ final class Caller {
     return isClosed ? "the client is closed" : "the call was canceled";
   }
 
+  private String whyBusy(CallQueue queue) {
+    return "the call was not sent within " + queueTimeoutMs + " ms (" + queue
+        + "); make fewer concurrent calls, or raise the builder's queueTimeout";
+  }
+
   /** Returns whether the latch has opened in time. It preserves an interrupt. */
   private boolean await(CountDownLatch latch, long untilMs, long checkMs, BooleanSupplier isCanceled) {
     try {
@@ -152,12 +159,18 @@ final class Caller {
   /** One execution of a call. */
   private final class Run<T> {
     private final Call<T> call;
+    /** Null if it has skipped the queue. */
+    private final CallQueue.Ticket ticket;
     private final RetryBudget budget;
+    /** Whether its attempts use a stream wherever they can get one. */
+    private final boolean isStreamed;
     private final List<String> tried = new ArrayList<>();
     /** The endpoints whose node errors were retried, and the tokens that those retries took. */
     private final List<String> suspects = new ArrayList<>();
     private int refund;
     private long deadlineMs;
+    /** How much of the present attempt's time has passed in a window. */
+    private long spentMs;
     private int retries;
     private int quickRetries;
     private int attempts;
@@ -166,8 +179,10 @@ final class Caller {
     /** Null unless the present attempt is routed. */
     private Router.Route route;
 
-    Run(Call<T> call) {
+    Run(Call<T> call, CallQueue.Ticket ticket) {
       this.call = call;
+      this.ticket = ticket;
+      isStreamed = usesStreams && ticket != null && call.fitsStream();
       budget = budgets.get(call.kind);
       deadlineMs = monotonicMs() + call.timeoutMs;
       maybeApplied = call.attempt > 1;
@@ -178,11 +193,10 @@ final class Caller {
       for (int restamps = 0; ; ) {
         boolean mayRoute = router != null && call.kind == Call.Kind.ORDINARY && attempts + restamps == 0;
         route = mayRoute ? router.route(call) : null;
-        String endpoint = route != null ? route.endpoint() : endpoints.pick(call.preferred, tried, attemptMs());
+        String endpoint = route != null ? route.endpoint()
+            : endpoints.pick(call.preferred, tried, attemptMs(), isStreamed ? connections::keepsTurn : null);
         try {
-          // Rule 3.
-          if (call.isStamped() && call.attempt == 1) call.firstSentMs = clusterTimeMs(endpoint);
-          T result = attempt(call, endpoint);
+          T result = isStreamed ? attemptInWindow(endpoint) : stampAndAttempt(endpoint);
           endpoints.markUp(endpoint);
           blameSuspects(endpoint);
           if (call.isWrite()) call.attempt++;
@@ -208,8 +222,46 @@ final class Caller {
       }
     }
 
+    private T attemptInWindow(String endpoint) throws Failure {
+      CallQueue window = connections.streams(endpoint).window;
+      CallQueue.Ticket place = window.enter(call, ticket);
+      try {
+        if (place.turn().getCount() > 0) awaitTurn(window, place.turn(), endpoint);
+        return stampAndAttempt(endpoint);
+      } finally {
+        spentMs = 0;
+        window.leave(place);
+      }
+    }
+
+    /** Rule 24: the attempt begins with the endpoint's last answer, and the call's time stands still until then. */
+    private void awaitTurn(CallQueue window, CountDownLatch turn, String endpoint) throws Failure {
+      long limitMs = attemptMs();
+      for (long beginMs = monotonicMs(); ; ) {
+        boolean hasTurn = await(turn, beginMs + limitMs, CHECK_MS, call.isCanceled);
+        if (isAborted(call.isCanceled)) throw aborted(false);
+        long stillMs = Math.max(0, connections.answeredMs(endpoint).get() - beginMs);
+        beginMs += stillMs;
+        deadlineMs += stillMs;
+        spentMs = monotonicMs() - beginMs;
+        if (spentMs >= limitMs) throw timedOut(endpoint, false);
+        if (hasTurn) return;
+        // What has moved the deadline is the wait in the queue and in windows.
+        if (deadlineMs - call.timeoutMs - ticket.sinceMs() >= queueTimeoutMs)
+          throw new Failure("client_busy", whyBusy(window), null, false, null);
+      }
+    }
+
+    private T stampAndAttempt(String endpoint) throws Failure {
+      // Rule 3.
+      if (call.isStamped() && call.attempt == 1) call.firstSentMs = clusterTimeMs(endpoint);
+      return attempt(call, endpoint);
+    }
+
     /** Rules 5, 6 and 8. Returns false if there is to be no retry. */
     private boolean awaitRetry(Failure failure, String endpoint) {
+      // Rule 27.
+      if (failure.isCutOff()) return hasTimeAfter(0);
       if (!failure.isRetriable() || retries == RETRIES) return false;
       boolean hasUntried = tried.size() < endpoints.urls.size();
       boolean mayBeBalanced = endpoints.urls.size() == 1 && failure.isNodeError() && quickRetries++ < QUICK_RETRIES;
@@ -237,9 +289,11 @@ final class Caller {
     }
 
     private long attemptMs() {
-      long remainingMs = Math.max(1, deadlineMs - monotonicMs());
+      long remainingMs = Math.max(1, deadlineMs - monotonicMs() + spentMs);
       long shareMs = Math.max(Math.min(remainingMs * 3 / 4, SHORT_ATTEMPT_MS), remainingMs / 2);
-      return retries == RETRIES ? remainingMs : Math.max(Math.min(remainingMs, MIN_ATTEMPT_MS), shareMs);
+      // Rule 27.
+      long mostMs = isStreamed ? remainingMs - remainingMs / 10 : remainingMs;
+      return (retries == RETRIES ? mostMs : Math.max(Math.min(mostMs, MIN_ATTEMPT_MS), shareMs)) - spentMs;
     }
 
     /** Rules 7 and 8: the call has been served, so its earlier errors were those of single nodes. */
@@ -289,28 +343,37 @@ final class Caller {
     }
 
     private Reply exchange(Call<?> request, String endpoint, String sentLogin) throws Failure {
-      if (isAborted(call.isCanceled)) throw aborted(false);
-      long timeoutMs = attemptMs();
       long sentMs = monotonicMs();
-      var exchange = connections.start(endpoint, call.kind, toHttp(request, endpoint, sentLogin, timeoutMs));
-      boolean isDone = await(exchange.done, sentMs + timeoutMs + request.waitMs, CHECK_MS, call.isCanceled);
-      // Rule 4.
-      if (!isDone) exchange.cancel();
+      long untilMs = sentMs + attemptMs();
+      spentMs = 0;
+      Exchange exchange;
+      boolean isDone;
+      do {
+        if (isAborted(call.isCanceled)) throw aborted(false);
+        var attempt = toAttempt(request, sentLogin, untilMs - monotonicMs());
+        exchange = connections.start(endpoint, call.kind, isStreamed, attempt);
+        isDone = await(exchange.done, untilMs + request.waitMs, CHECK_MS, call.isCanceled);
+        if (!isDone) abandon(exchange);
+        exchange.release();
+      } while (isDone && exchange.error instanceof Exchange.TurnedAway && monotonicMs() < untilMs);
       deadlineMs += Math.min(request.waitMs, monotonicMs() - sentMs);
       Reply reply = exchange.reply;
       if (reply != null) {
         String clusterMs = reply.header("X-Dynamo-Time-Ms");
-        if (clusterMs.matches("\\d{1,15}")) clock.record(Long.parseLong(clusterMs), sentMs);
+        if (UNIX_MS.matcher(clusterMs).matches()) clock.record(Long.parseLong(clusterMs), sentMs);
         return reply;
       }
       boolean mayHaveArrived = request.isWrite() && exchange.isSent;
       if (isAborted(call.isCanceled)) throw aborted(mayHaveArrived);
+      if (isDone && exchange.error instanceof Exchange.CutOff cutOff)
+        throw new Failure("connection_lost", endpoint + ": " + cutOff.getMessage(), cutOff, mayHaveArrived, null);
       // Behind a load balancer, other connections may lead to the same node, and each would use up an attempt.
       // But an endpoint that has answered other requests during a timeout is only busy.
-      if (exchange.isSent && (isDone || !exchange.wasOvertaken())) connections.closeIdle(endpoint, call.kind);
-      endpoints.markDown(endpoint, !isDone);
-      if (!isDone) throw new Failure("timeout", endpoint + " did not respond in time", null, mayHaveArrived, null);
-      if (exchange.error instanceof Connections.ResponseTooLarge tooLarge) {
+      if (exchange.isSent && (isDone || connections.answeredMs(endpoint).get() <= sentMs))
+        connections.closeIdle(endpoint, call.kind);
+      if (!isDone) throw timedOut(endpoint, mayHaveArrived);
+      endpoints.markDown(endpoint, false);
+      if (exchange.error instanceof Exchange.ResponseTooLarge tooLarge) {
         String message = endpoint + " returned " + tooLarge.getMessage() + "; is it a DynamoKV node?";
         throw new Failure("invalid_response", message, null, mayHaveArrived, null);
       }
@@ -318,18 +381,29 @@ final class Caller {
       throw new Failure(code, endpoint + ": " + exchange.error, exchange.error, mayHaveArrived, null);
     }
 
-    private Request.Builder toHttp(Call<?> request, String endpoint, String sentLogin, long timeoutMs) {
+    /** Rules 4 and 27. */
+    private void abandon(Exchange exchange) {
+      boolean hasTimedOut = !isAborted(call.isCanceled);
+      long halfOfRestMs = (deadlineMs - monotonicMs()) / 2;
+      exchange.abandon(hasTimedOut, Math.min(hasTimedOut ? CONFIRM_TIMEOUT_MS : CONFIRM_CANCEL_MS, halfOfRestMs));
+    }
+
+    private Exchange.Attempt toAttempt(Call<?> request, String sentLogin, long timeoutMs) {
+      var headers = request.headers.newBuilder();
+      // A request for the time is no attempt of the call.
+      if (request == call) headers.set("X-Dynamo-Request-Id", call.id);
+      if (route != null) headers.set("X-Dynamo-Cluster", route.clusterId());
+      if (request.isWrite()) headers.set("X-Dynamo-Attempt", Integer.toString(request.attempt));
+      if (request.firstSentMs != null) headers.set("X-Dynamo-First-Sent-Ms", request.firstSentMs.toString());
       // The node gets a little less time, so that its response, with maybeApplied, arrives before the timeout.
-      var http = new Request.Builder()
-          .url(endpoint + request.target + "timeout_ms=" + Math.max(1, timeoutMs * 95 / 100))
-          .method(request.method, request.body == null ? null : RequestBody.create(request.body))
-          .headers(request.headers)
-          .header("X-Dynamo-Request-Id", call.id);
-      if (route != null) http.header("X-Dynamo-Cluster", route.clusterId());
-      if (sentLogin != null) http.header("Authorization", sentLogin);
-      if (request.isWrite()) http.header("X-Dynamo-Attempt", Integer.toString(request.attempt));
-      if (request.firstSentMs != null) http.header("X-Dynamo-First-Sent-Ms", request.firstSentMs.toString());
-      return http;
+      String target = request.target + "timeout_ms=" + Math.max(1, timeoutMs * 95 / 100);
+      return new Exchange.Attempt(request.method, target, headers.build(), request.body, sentLogin);
+    }
+
+    /** It also marks the endpoint as silent. */
+    private Failure timedOut(String endpoint, boolean mayHaveArrived) {
+      endpoints.markDown(endpoint, true);
+      return new Failure("timeout", endpoint + " did not respond in time", null, mayHaveArrived, null);
     }
 
     private Failure aborted(boolean mayHaveArrived) {
@@ -343,60 +417,6 @@ final class Caller {
           + (attempts <= 1 ? "" : " (after " + attempts + " attempts at " + String.join(", ", tried) + ")")
           + (maybeApplied ? "; the write may have been applied" : "");
       return new DynamoException(told.code, message, told.getCause(), maybeApplied, call, told.reply);
-    }
-  }
-
-  /** Why one attempt has failed. */
-  @SuppressWarnings("serial")
-  private static final class Failure extends Exception {
-    final String code;
-    final boolean maybeApplied;
-    /** Null if there was no response. */
-    final Reply reply;
-
-    Failure(String code, String message, Throwable cause, boolean maybeApplied, Reply reply) {
-      super(message, cause, false, false);
-      this.code = code;
-      this.maybeApplied = maybeApplied;
-      this.reply = reply;
-    }
-
-    static Failure of(Reply reply, String endpoint, boolean isWrite, Throwable cause) {
-      int status = reply.status();
-      JsonObject error = reply.json().get("error") instanceof JsonObject fields ? fields : new JsonObject();
-      // A success that is malformed may be a node's, which a proxy has altered.
-      boolean maybeApplied = error.get("maybeApplied") instanceof JsonPrimitive flag && flag.isBoolean()
-          ? flag.getAsBoolean()
-          : status >= 500 || status < 300;
-      if (error.get("code") instanceof JsonPrimitive code && error.get("message") instanceof JsonPrimitive message)
-        return new Failure(code.getAsString(), message.getAsString(), cause, isWrite && maybeApplied, reply);
-      String message = endpoint + " returned an unexpected response with status " + status + "; is it a DynamoKV node?";
-      String code = status >= 500 ? "server_error" : "invalid_response";
-      return new Failure(code, message, cause, isWrite && maybeApplied, reply);
-    }
-
-    boolean isRetriable() {
-      return DynamoException.isRetriable(code, reply);
-    }
-
-    /** Whether the error may be that of one node, such as one without peers. It may also be that of the cluster. */
-    boolean isNodeError() {
-      return reply != null && reply.status() >= 500 && !code.equals("overloaded");
-    }
-
-    /** Whether nothing listens, or the node is not in a ring. Either way, the attempt put no load on the cluster. */
-    boolean isUnavailable() {
-      return code.equals("unreachable") || (code.equals("no_ring") && !maybeApplied);
-    }
-
-    /** Every attempt has the same size, and a false condition with an ETag is final even for those still in flight. */
-    boolean rejectsAllAttempts() {
-      if (code.equals("precondition_failed")) return !reply.header("ETag").isEmpty();
-      return Set.of("value_too_large", "batch_too_large").contains(code);
-    }
-
-    long retryAfterMs() {
-      return reply == null ? 0 : reply.retryAfterMs();
     }
   }
 }

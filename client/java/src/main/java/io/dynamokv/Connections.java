@@ -1,5 +1,6 @@
 package io.dynamokv;
 
+import static io.dynamokv.ClusterClock.monotonicMs;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.io.IOException;
@@ -16,7 +17,6 @@ import java.util.Map;
 import java.util.Set;
 import java.util.WeakHashMap;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicLong;
 import javax.net.SocketFactory;
@@ -28,28 +28,32 @@ import okhttp3.Interceptor;
 import okhttp3.OkHttpClient;
 import okhttp3.Protocol;
 import okhttp3.Request;
+import okhttp3.RequestBody;
 import okhttp3.Response;
 
 /**
- * Sends each request at most once, on pooled connections. Requests run in other threads, because a thread that reads a
- * socket or resolves a name would notice neither an interrupt nor its deadline.
+ * Sends each request at most once, on a stream or on pooled connections. Requests run in other threads, because a
+ * thread that reads a socket or resolves a name would notice neither an interrupt nor its deadline.
  */
 final class Connections {
   /** A node closes an idle connection after 60 seconds. */
-  private static final int MAX_IDLE_SECONDS = 50;
-  /** Fits siblings of 16 MiB in base64, with headroom. */
-  private static final long MAX_RESPONSE_BYTES = 64 << 20;
+  static final int MAX_IDLE_SECONDS = 50;
 
   private record Pool(String endpoint, Call.Kind kind) {}
 
   private final OkHttpClient shared;
   private final Map<Pool, OkHttpClient> clients = new ConcurrentHashMap<>();
-  /** How many responses each endpoint has sent. */
-  private final Map<String, AtomicLong> responses = new ConcurrentHashMap<>();
+  private final OkHttpClient forStreams;
+  private final Map<String, Streams> streams = new ConcurrentHashMap<>();
+  private final Burst burst = new Burst();
+  private final long queueTimeoutMs;
+  private final Map<String, AtomicLong> answeredMs = new ConcurrentHashMap<>();
   private final Set<Connection> used = Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
+  private volatile boolean isClosed;
 
-  /** Without a CA file, it trusts the JVM's CAs. */
-  Connections(Path caFile) {
+  /** Without a CA file, it trusts the JVM's CAs. The timeout is how long a call may wait for a window. */
+  Connections(Path caFile, long queueTimeoutMs) {
+    this.queueTimeoutMs = queueTimeoutMs;
     var dispatcher = new Dispatcher(Executors.newCachedThreadPool(task -> {
       var thread = new Thread(task, "dynamokv-request");
       thread.setDaemon(true);
@@ -66,23 +70,47 @@ final class Connections {
         .connectTimeout(Duration.ZERO)
         .readTimeout(Duration.ZERO)
         .writeTimeout(Duration.ZERO)
-        .addNetworkInterceptor(chain -> chain.request().tag(Exchange.class).transmit(chain));
+        .addNetworkInterceptor(chain -> chain.request().tag(PlainExchange.class).transmit(chain));
     if (caFile != null) new CaFile(caFile).configure(builder);
     shared = builder.build();
+    // The connection of a refused upgrade is not kept.
+    forStreams = builder.followRedirects(false).connectionPool(new ConnectionPool(0, 1, SECONDS)).build();
   }
 
-  Exchange start(String endpoint, Call.Kind kind, Request.Builder request) {
-    var counter = responses.computeIfAbsent(endpoint, url -> new AtomicLong());
-    var exchange = new Exchange(client(endpoint, kind), counter, request);
+  /** An attempt that may use a stream is a plain request while the endpoint refuses them. */
+  Exchange start(String endpoint, Call.Kind kind, boolean mayStream, Exchange.Attempt attempt) {
+    Exchange streamed = mayStream ? streams(endpoint).start(attempt) : null;
+    if (streamed != null) return streamed;
+    var exchange = new PlainExchange(client(endpoint, kind), endpoint, mayStream, attempt);
     exchange.enqueue();
     return exchange;
+  }
+
+  Streams streams(String endpoint) {
+    Streams found =
+        streams.computeIfAbsent(endpoint, url -> new Streams(url, forStreams, burst, answeredMs(url), queueTimeoutMs));
+    // A call that races with close() must not leave a stream open.
+    if (isClosed) found.close();
+    return found;
+  }
+
+  boolean keepsTurn(String endpoint) {
+    return streams(endpoint).keepsTurn();
+  }
+
+  /** When the endpoint last sent a response or a message, in monotonic time, or else 0. */
+  AtomicLong answeredMs(String endpoint) {
+    return answeredMs.computeIfAbsent(endpoint, _ -> new AtomicLong());
   }
 
   void closeIdle(String endpoint, Call.Kind kind) {
     client(endpoint, kind).connectionPool().evictAll();
   }
 
-  void closeAllIdle() {
+  /** The connections and streams that are in use end with their calls. */
+  void close() {
+    isClosed = true;
+    for (Streams each : streams.values()) each.close();
     for (OkHttpClient client : clients.values()) client.connectionPool().evictAll();
   }
 
@@ -92,26 +120,27 @@ final class Connections {
         shared.newBuilder().connectionPool(new ConnectionPool(Integer.MAX_VALUE, MAX_IDLE_SECONDS, SECONDS)).build());
   }
 
-  /** One request and its outcome. */
-  final class Exchange implements Callback {
-    final CountDownLatch done = new CountDownLatch(1);
-    /** Whether any of the request may have left. It is final once the exchange is done or canceled. */
-    volatile boolean isSent;
-    volatile Reply reply;
-    volatile IOException error;
-
+  /** A request that has a connection to itself. */
+  private final class PlainExchange extends Exchange implements Callback {
     private final OkHttpClient client;
+    private final String endpoint;
+    /** Whether it stands in for a stream. */
+    private final boolean isFallback;
     private final Request request;
-    private final AtomicLong endpointResponses;
-    private final long responsesBefore;
     private okhttp3.Call call;
     private boolean isCanceled;
 
-    private Exchange(OkHttpClient client, AtomicLong endpointResponses, Request.Builder request) {
+    PlainExchange(OkHttpClient client, String endpoint, boolean isFallback, Attempt attempt) {
       this.client = client;
-      this.endpointResponses = endpointResponses;
-      responsesBefore = endpointResponses.get();
-      this.request = request.header("Accept-Encoding", "identity").tag(Exchange.class, this).build();
+      this.endpoint = endpoint;
+      this.isFallback = isFallback;
+      var builder = new Request.Builder()
+          .url(endpoint + attempt.target())
+          .method(attempt.method(), attempt.body() == null ? null : RequestBody.create(attempt.body()))
+          .headers(attempt.headers())
+          .header("Accept-Encoding", "identity");
+      if (attempt.login() != null) builder.header("Authorization", attempt.login());
+      request = builder.tag(PlainExchange.class, this).build();
     }
 
     private synchronized void enqueue() {
@@ -120,13 +149,9 @@ final class Connections {
       call.enqueue(this);
     }
 
-    /** Whether the endpoint has answered any request since this one began. */
-    boolean wasOvertaken() {
-      return endpointResponses.get() != responsesBefore;
-    }
-
     /** Resets the connection. */
-    synchronized void cancel() {
+    @Override
+    synchronized void abandon(boolean hasTimedOut, long maxWaitMs) {
       isCanceled = true;
       call.cancel();
     }
@@ -147,7 +172,8 @@ final class Connections {
           throw new ResponseTooLarge();
         }
         reply = new Reply(response.code(), response.headers(), body.bytes());
-        endpointResponses.incrementAndGet();
+        answeredMs(endpoint).set(monotonicMs());
+        if (isFallback) streams(endpoint).onPlainResponse();
         return response.newBuilder().code(200).build();
       } catch (IOException cause) {
         error = cause;
@@ -189,14 +215,6 @@ final class Connections {
     }
     channel.close();
     return true;
-  }
-
-  static final class ResponseTooLarge extends IOException {
-    private static final long serialVersionUID = 1;
-
-    ResponseTooLarge() {
-      super("a response of more than " + (MAX_RESPONSE_BYTES >> 20) + " MiB");
-    }
   }
 
   private static final class StaleConnection extends ProtocolException {

@@ -42,7 +42,7 @@ public final class DynamoClient implements AutoCloseable {
     boolean routing = builder.routing != null ? builder.routing : builder.bindingRoutes && builder.areEndpointsFromBinding;
     var settings =
         new Binding(Endpoints.parse(builder.endpoints, hasCa, allowsHttp), builder.caFile, builder.login, routing);
-    caller = new Caller(settings, builder.maxConcurrency, builder.queueTimeoutMs);
+    caller = new Caller(settings, builder.maxConcurrency, builder.queueTimeoutMs, builder.usesStreams);
     timeoutMs = builder.timeoutMs;
   }
 
@@ -232,6 +232,7 @@ public final class DynamoClient implements AutoCloseable {
     private boolean bindingRoutes;
     /** Null unless the application or DYNAMOKV_ROUTING has decided. */
     private Boolean routing;
+    private boolean usesStreams = true;
     private long timeoutMs = 5_000;
     private int maxConcurrency = 64;
     private long queueTimeoutMs = 30_000;
@@ -320,6 +321,15 @@ public final class DynamoClient implements AutoCloseable {
      */
     public Builder routing(boolean isOn) {
       routing = isOn;
+      return this;
+    }
+
+    /**
+     * Whether the calls for keys share one WebSocket to each node, which is the default. Without it, or where a proxy
+     * refuses the upgrade, each is an HTTP request of its own.
+     */
+    public Builder stream(boolean isOn) {
+      usesStreams = isOn;
       return this;
     }
 

@@ -9,6 +9,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Predicate;
 import okhttp3.HttpUrl;
 
 /**
@@ -34,6 +35,8 @@ final class Endpoints {
   private final Map<String, Health> health = new LinkedHashMap<>();
   /** It starts at random, so that clients do not all begin with the same node. */
   private int turn = ThreadLocalRandom.current().nextInt();
+  /** The calls on streams take turns of their own, because a watch or a large value must not move them. */
+  private int streamTurn = turn;
 
   /** Takes the results of {@link #parse}. */
   Endpoints(List<String> endpoints) {
@@ -71,11 +74,12 @@ final class Endpoints {
    * @param preferred wins among endpoints that are equally healthy
    * @param tried the endpoints that the call has tried, the latest last
    * @param attemptMs how long the attempt may take
+   * @param keepsTurn whether a healthy endpoint should get this call too, or null if the call does not use a stream
    */
-  synchronized String pick(List<String> preferred, List<String> tried, long attemptMs) {
+  synchronized String pick(List<String> preferred, List<String> tried, long attemptMs, Predicate<String> keepsTurn) {
     long nowMs = monotonicMs();
     var candidates = new ArrayList<>(urls);
-    Collections.rotate(candidates, turn++);
+    Collections.rotate(candidates, keepsTurn == null ? turn++ : nextStreamTurn(keepsTurn));
     candidates.addAll(0, preferred);
     String picked = Collections.min(
         candidates, Comparator.<String>comparingInt(url -> rank(url, tried, nowMs)).thenComparingInt(tried::indexOf));
@@ -83,6 +87,12 @@ final class Endpoints {
     if (state.failures > 0)
       state.cooldownUntilMs = Math.max(state.cooldownUntilMs, nowMs + (state.isSilent ? attemptMs : TRIAL_MS));
     return picked;
+  }
+
+  /** Rule 26. */
+  private int nextStreamTurn(Predicate<String> keepsTurn) {
+    String current = urls.get(Math.floorMod(-streamTurn, urls.size()));
+    return isSuspect(current) || !keepsTurn.test(current) ? ++streamTurn : streamTurn;
   }
 
   /** The lowest is best. Another attempt on a node that responds is more promising than the first on a silent one. */

@@ -55,6 +55,7 @@ record GeneratedCalls(Caller caller, long defaultTimeoutMs) implements Intercept
     byte[] bytes = request.body() == null ? null : body.readByteArray();
     var call = new Call<Reply>(request.method(), request.url().encodedPath(), query, headers.build(), bytes,
         reply -> isFromNode(reply) ? reply : null);
+    call.isGenerated = true;
     call.timeoutMs = timeoutMs;
     call.waitMs = milliseconds(query.get("wait_ms"), 0);
     if (call.waitMs > 0) call.kind = Call.Kind.WATCH;

@@ -12,6 +12,9 @@ import okhttp3.Headers;
 
 /** The requests for one key. Their options are those of {@link Option#collect}. */
 final class Key {
+  /** A node that lacks the binary form answers with JSON. */
+  private static final String ACCEPT = BinarySiblings.CONTENT_TYPE + ", application/vnd.dynamokv.siblings+json";
+
   final Caller caller;
   final String bucket;
   private final String name;
@@ -86,7 +89,7 @@ final class Key {
 
   <T> Call<T> call(String method, Map<String, String> options, Value value, Function<Reply, T> parser) {
     var query = new LinkedHashMap<>(options);
-    var headers = new Headers.Builder().add("Accept", "application/vnd.dynamokv.siblings+json");
+    var headers = new Headers.Builder().add("Accept", ACCEPT);
     for (String header : List.of(Option.CONTEXT, Option.IF_MATCH, Option.IF_ABSENT))
       if (query.containsKey(header)) headers.add(header, query.remove(header));
     if (value != null) headers.add("Content-Type", value.contentType());
@@ -116,6 +119,8 @@ final class Key {
 
   private Entry parseSiblings(Reply reply) {
     if (reply.status() != 200) return null;
+    if (reply.header("Content-Type").equals(BinarySiblings.CONTENT_TYPE))
+      return BinarySiblings.parse(bucket, name, reply.body());
     var siblings = new ArrayList<Value>();
     for (var sibling : reply.json().getAsJsonArray("siblings")) siblings.add(Value.parse(sibling.getAsJsonObject()));
     return new Entry(bucket, name, siblings, reply.header(Option.CONTEXT), reply.header("ETag"));

@@ -1,0 +1,66 @@
+package io.dynamokv;
+
+import static io.dynamokv.ClusterClock.monotonicMs;
+
+import java.util.Objects;
+import java.util.concurrent.atomic.AtomicLong;
+import okhttp3.OkHttpClient;
+
+/** The successive streams to one endpoint, and their window. See "Streams" in docs/reference/client-contract.md. */
+final class Streams {
+  /** Until a node has granted one. A node that grants less is crowded. */
+  private static final int FIRST_WINDOW = 8;
+
+  /** The attempts that may use the stream take their turns here. */
+  final CallQueue window;
+  final String endpoint;
+  final OkHttpClient client;
+  final Burst burst;
+  /** When the endpoint last sent anything, in monotonic time. */
+  final AtomicLong answeredMs;
+  /** Null before the first. */
+  private CallStream current;
+  private boolean isClosed;
+
+  Streams(String endpoint, OkHttpClient client, Burst burst, AtomicLong answeredMs, long queueTimeoutMs) {
+    this.endpoint = endpoint;
+    this.client = client;
+    this.burst = burst;
+    this.answeredMs = answeredMs;
+    window = new CallQueue(FIRST_WINDOW, queueTimeoutMs);
+  }
+
+  /** Sends the attempt on a stream, which it opens if necessary. Returns null if it must be a plain request. */
+  synchronized Exchange start(Exchange.Attempt attempt) {
+    if (isClosed) return null;
+    boolean isInBackground = false;
+    if (current != null && Objects.equals(attempt.login(), current.login)) {
+      Exchange exchange = current.start(attempt);
+      if (exchange != null || !current.isRetired() || monotonicMs() < current.refusedUntilMs()) return exchange;
+      isInBackground = current.isBypassed();
+    } else if (current != null) {
+      current.retire();
+      if (current.isBypassed()) window.setLimit(FIRST_WINDOW);
+    }
+    current = new CallStream(this, attempt.login(), isInBackground);
+    return current.open(attempt);
+  }
+
+  /** Call this when an attempt that could not use the stream has had a response. */
+  synchronized void onPlainResponse() {
+    if (current != null) current.onPlainResponse();
+  }
+
+  /** Whether the next call should go to this endpoint too, by rule 26. */
+  synchronized boolean keepsTurn() {
+    if (current != null && (current.isRetired() || current.isBypassed())) return false;
+    int limit = window.limit();
+    return limit < FIRST_WINDOW || window.size() < Math.min(limit, CallStream.MAX_TOGETHER);
+  }
+
+  /** The stream ends with its last call. */
+  synchronized void close() {
+    isClosed = true;
+    if (current != null) current.retire();
+  }
+}
