@@ -17,7 +17,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
 ---
 # Generated from operator/api by `npm run crds`; do not edit.
 apiVersion: apiextensions.k8s.io/v1
@@ -2684,7 +2684,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -2706,7 +2706,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -2727,7 +2727,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
 rules:
   - apiGroups: [dynamokv.io]
     resources: [dynamoclusters, dynamousers, dynamobuckets]
@@ -2799,7 +2799,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -2820,7 +2820,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -2840,7 +2840,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -2860,7 +2860,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.10.0"
+    app.kubernetes.io/version: "0.11.0"
 spec:
   replicas: 1
   selector:
@@ -2875,7 +2875,7 @@ spec:
         app.kubernetes.io/instance: dynamokv
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/name: dynamokv
-        app.kubernetes.io/version: 0.10.0
+        app.kubernetes.io/version: 0.11.0
     spec:
       serviceAccountName: "dynamokv-operator"
       # An existing ServiceAccount may turn this off.

@@ -1,9 +1,15 @@
 import { ENDPOINT_IDS, type EndpointName } from "../core/rpc/endpoint.ts";
 
 /** Each endpoint that OLDEST_PROTOCOL_VERSION lacks, with the protocol that added it. */
-const ADDED_ENDPOINTS: readonly (readonly [name: EndpointName, since: number])[] = [["forward.6", 6]];
+const ADDED_ENDPOINTS: readonly (readonly [name: EndpointName, since: number])[] = [
+  ["forward.6", 6],
+  ["read.batch", 7],
+];
 
-/** Whether a peer that announces this protocol can decode the message. */
-export function isKnownTo(protocol: number, message: Uint8Array): boolean {
-  return ADDED_ENDPOINTS.every(([name, since]) => protocol >= since || message[0] !== ENDPOINT_IDS[name]);
+/**
+ * Whether a peer that announces this protocol can decode a message.
+ * @param kind the first byte of the message (node/core/rpc/messages.ts)
+ */
+export function isKnownTo(protocol: number, kind: number): boolean {
+  return ADDED_ENDPOINTS.every(([name, since]) => protocol >= since || kind !== ENDPOINT_IDS[name]);
 }

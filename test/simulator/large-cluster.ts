@@ -55,7 +55,7 @@ const MAX_JOIN_MS = 120_000;
 /** The clients' requests are spread over about this time. */
 const TRAFFIC_MS = 90_000;
 const THINK_MS = 400;
-const REQUEST_ENDPOINTS = ["forward", "read", "replicate"];
+const REQUEST_ENDPOINTS = ["forward", "read.batch", "replicate"];
 
 /** `progress` is told of each step as it begins. */
 export async function measureLargeCluster(

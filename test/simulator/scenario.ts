@@ -1,4 +1,5 @@
 import { type NodeId, parseNodeId } from "../../node/core/node-id.ts";
+import { PROTOCOL_VERSION } from "../../node/core/rpc/handshake.ts";
 import type { NodeSettings } from "../../node/core/settings.ts";
 import type { recordLimits } from "../../node/core/version/limits.ts";
 import { SeededRandom } from "../support/seeded-random.ts";
@@ -389,6 +390,7 @@ function generateBaseScenario(seed: number, selection: Selection): Scenario {
       ...generateNetworkConditions(random.fork("weather")),
       ...overrides?.networkConditions,
       ...generateDistances(random.fork("distances"), [...nodes, ...unjoinedNodes]),
+      ...generateProtocols(random.fork("protocols"), [...nodes, ...unjoinedNodes]),
     },
     maxPipeDelayMs: random.fork("pipes").pick([0.05, 0.5, 5]),
     ...(idle && { idleMs: idle.idleMs }),
@@ -449,6 +451,7 @@ const TRAITS = {
   five_members: ({ nodes, unjoinedNodes }: Scenario) => nodes.length >= 5 && unjoinedNodes === undefined,
   file_order: ({ settings }: Scenario) => (settings.minFileOrderKeys ?? Infinity) < 10,
   distances: ({ networkConditions }: Scenario) => networkConditions.distances !== undefined,
+  mixed_protocols: ({ networkConditions }: Scenario) => networkConditions.protocols !== undefined,
   few_slots: ({ settings }: Scenario) => settings.maxRequests !== undefined,
   old: ({ age }: Scenario) => age !== undefined,
   read_quorum_1: ({ readQuorum }: Scenario) => readQuorum === 1,
@@ -644,6 +647,16 @@ function generateNetworkConditions(random: SeededRandom): NetworkConditions {
     duplicateRate: random.pick([0, 0.01, 0.2, 0.5]),
     windowBytes: random.pick([16 * 1024, 256 * 1024, 1024 * 1024]),
   };
+}
+
+/** One in five seeds runs during a rolling upgrade, in which about half of the nodes speak the previous protocol. */
+function generateProtocols(
+  random: SeededRandom,
+  nodes: Scenario["nodes"],
+): Pick<NetworkConditions, "protocols"> {
+  if (!random.chance(0.2)) return {};
+  const older = nodes.filter(() => random.chance(0.5));
+  return { protocols: Object.fromEntries(older.map(({ id }) => [id, PROTOCOL_VERSION - 1])) };
 }
 
 /** Spreads one in four seeds over three sites. The nodes take turns, as they do in zones. */

@@ -145,4 +145,5 @@ const NETWORK_SIMPLIFICATIONS: readonly Partial<NetworkConditions>[] = [
   { jitter: 0 },
   { maxLatencyMs: 1 },
   { distances: undefined },
+  { protocols: undefined },
 ];

@@ -21,7 +21,11 @@ export interface Transport {
    * full, or its version lacks the endpoint.
    */
   send(to: NodeId, message: Uint8Array, priority: Priority): boolean;
+  /** Writes the queued messages now. For a sender that has already waited for the end of the event loop's iteration. */
+  flush(): void;
   isConnected(peer: NodeId): boolean;
+  /** False if the peer's version is known to lack the endpoint with this ID. */
+  hasEndpoint(peer: NodeId, endpointId: number): boolean;
   /** Set each handler once, before the first event. The handler takes ownership of the bytes. */
   onMessage(handler: (from: NodeId, message: Uint8Array, priority: Priority) => void): void;
   onPeer(handler: (event: PeerEvent) => void): void;

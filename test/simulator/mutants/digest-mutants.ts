@@ -136,6 +136,17 @@ export const DIGEST_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "batch_answered_in_order",
+    breaks: "a response in a part of a batch goes to the first unanswered read instead of its own",
+    edits: [
+      {
+        file: "node/core/rpc/batches.ts",
+        search: "for (const { index, response } of part) {",
+        replace: "for (const { response } of part) { const index = callers.findIndex(Boolean);",
+      },
+    ],
+  },
+  {
     name: "metadata_taken_for_record",
     breaks: "a read repair stores a record whose values were omitted",
     edits: [

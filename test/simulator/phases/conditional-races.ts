@@ -173,8 +173,8 @@ const repeatAfterPlainPut: Script = async (race, a, _, c) => {
 /** Only `a` has its commit. `b` reads it there and is slow to store it, and then `c` reads itself and `b`. */
 const redisGetsDuringCommit: Script = async (race, a, b, c) => {
   const release = race.hold(a, [b, c], "replicate");
-  race.hold(b, [c], "read");
-  race.hold(c, [a], "read");
+  race.hold(b, [c], "read", "read.batch");
+  race.hold(c, [a], "read", "read.batch");
   const first = race.create(a);
   await race.sleep(STEP_MS);
   race.faults.inject({ kind: "slow_disk", node: b.id, slowness: 200, durationMs: 500 });

@@ -472,7 +472,9 @@ export class TestNode {
     // Indexed by call number, because a response does not name its endpoint.
     const endpointByCall = new Map<number, EndpointName>();
     return {
+      flush: () => transport.flush(),
       isConnected: (peer) => transport.isConnected(peer),
+      hasEndpoint: (peer, endpointId) => transport.hasEndpoint(peer, endpointId),
       onPeer: (handler) => transport.onPeer(handler),
       send: (to, bytes, priority) => {
         const endpoint = endpointOf(bytes);

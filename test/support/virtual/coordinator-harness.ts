@@ -39,6 +39,7 @@ import {
 import type { BodyCodec } from "../../../node/core/rpc/endpoint.ts";
 import { decodeEnvelope, encodeResponse } from "../../../node/core/rpc/messages.ts";
 import {
+  type OutdatedRing,
   PAGE,
   type FencedRequest,
   RANGE,
@@ -54,7 +55,7 @@ import { NO_RANK } from "../../../node/core/version/rank.ts";
 import { ActorAllocator, emptyVectorClock, parseActorId } from "../../../node/core/version/vector-clock.ts";
 import { simulatedInterpreter } from "./world/simulated-interpreter.ts";
 import { makeRing } from "./ring-fixtures.ts";
-import { createRpc, endpointOf, requestOf } from "./rpc-fixtures.ts";
+import { createRpc, directTransport, endpointOf, requestOf } from "./rpc-fixtures.ts";
 import { requestHashOf } from "./sample-writes.ts";
 
 type PeerRequest =
@@ -150,6 +151,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
     const observer = { event: (event: CoreEvent) => void this.events.push(event) };
     const isHealthy = (node: NodeId) => node === this.self || !this.unreachable.has(node);
     const transport = {
+      ...directTransport,
       send: (to: NodeId, message: Uint8Array) => this.#send(to, message),
       isConnected: isHealthy,
     };
@@ -289,11 +291,13 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
   }
 
   async rejectOutdated(request: SentRequest, replicaRing: RingVersion): Promise<void> {
-    await this.respond(request, REPLICATE.response, { kind: "outdated", replicaRing });
+    const outdated = { kind: "outdated", replicaRing } as const;
+    if (request.request.kind === "read") await this.respondToRead(request, outdated);
+    else await this.respond(request, REPLICATE.response, outdated);
   }
 
-  async respondToRead(request: SentRequest, read: ReplicaRead): Promise<void> {
-    await this.respond(request, READ.response, read);
+  async respondToRead(request: SentRequest, response: ReplicaRead | OutdatedRing): Promise<void> {
+    await this.respond(request, READ.response, [{ index: 0, response }]);
   }
 
   async advance(ms: number): Promise<void> {
@@ -337,12 +341,7 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
 
   #send(to: NodeId, message: Uint8Array): boolean {
     if (this.unreachable.has(to) || this.full.has(to) || to === this.self) return false;
-    const kind = endpointOf(message) as PeerRequest["kind"];
-    const endpoint = { replicate: REPLICATE, read: READ, page: PAGE, range: RANGE, forward: FORWARD }[
-      kind
-    ] as typeof READ;
-    const request = { kind, ...requestOf(endpoint, message) } as PeerRequest;
-    this.#sent.push({ to, call: decodeEnvelope(message).call, request });
+    this.#sent.push({ to, call: decodeEnvelope(message).call, request: peerRequestOf(message) });
     return true;
   }
 
@@ -353,6 +352,14 @@ export class CoordinatorHarness implements ReplicaStore, PageStore {
       this.#timers = this.#timers.filter((each) => each !== timer);
     };
   }
+}
+
+function peerRequestOf(message: Uint8Array): PeerRequest {
+  const kind = endpointOf(message) as "read.batch" | Exclude<PeerRequest["kind"], "read">;
+  // The harness runs `soon` at once, so each batch has one read.
+  if (kind === "read.batch") return { kind: "read", ...requestOf(READ, message)[0]! };
+  const endpoint = { replicate: REPLICATE, page: PAGE, range: RANGE, forward: FORWARD }[kind] as typeof PAGE;
+  return { kind, ...requestOf(endpoint, message) } as PeerRequest;
 }
 
 const LOCAL_ACTOR = "00000000000000aa";

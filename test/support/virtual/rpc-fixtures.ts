@@ -19,8 +19,11 @@ export const idleRuntime: Runtime = {
   observer: { event: () => undefined },
 };
 
+/** The rest of a transport that sends each message at once, to peers of this version. */
+export const directTransport = { flush: () => undefined, hasEndpoint: () => true };
+
 function withDefaults(deps: Partial<RpcDeps>): RpcDeps {
-  const transport = { send: () => false, isConnected: () => false };
+  const transport = { ...directTransport, send: () => false, isConnected: () => false };
   const budget = new MemoryBudget(2 ** 30);
   return { ...idleRuntime, transport, budget, maxCallsPerPeer: 1_000, mayExchangeData: () => true, ...deps };
 }
@@ -77,6 +80,7 @@ export class DirectRpc extends Rpc {
 
 function loopback(receiver: () => Rpc): RpcDeps["transport"] {
   return {
+    ...directTransport,
     isConnected: () => true,
     send: (peer, message, priority) => {
       // A request is handled at once, but its response must wait until the call is registered.

@@ -12,7 +12,7 @@ import {
 import { isError } from "../../errors.ts";
 import type { Reservation } from "../../memory-budget.ts";
 import type { NodeId } from "../../node-id.ts";
-import type { ReplicaStore } from "../../ports/replica-store.ts";
+import type { ReplicaQuery, ReplicaRead, ReplicaStore } from "../../ports/replica-store.ts";
 import type { Runtime } from "../../ports/runtime.ts";
 import type { PartitionRoutes, PlanningRing } from "../../ring/preference-list.ts";
 import {
@@ -26,8 +26,10 @@ import {
   type Ring,
   type RingVersion,
 } from "../../ring/ring.ts";
+import type { Batcher } from "../../rpc/batches.ts";
+import type { FencedRequest, OutdatedRing } from "../../rpc/replica-endpoints.ts";
 import type { MeasuredKind, Rpc } from "../../rpc/rpc.ts";
-import { type StepQueue, withTimeout } from "../../scheduling.ts";
+import { type SharedTimers, type StepQueue, withTimeout } from "../../scheduling.ts";
 import type { NodeSettings } from "../../settings.ts";
 import { type CausalContext, verifyContext } from "../../version/context.ts";
 import {
@@ -83,6 +85,8 @@ export interface CoordinatorDeps extends Runtime {
     lateMs(kind: MeasuredKind): number;
   };
   readonly hedgeBudget: HedgeBudget;
+  readonly hedgeTimers: SharedTimers;
+  readonly peerReads: Batcher<FencedRequest<ReplicaQuery>, ReplicaRead | OutdatedRing>;
   /** Runs whatever takes time in proportion to a record or a request. */
   readonly steps: StepQueue;
   /**

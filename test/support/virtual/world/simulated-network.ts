@@ -7,6 +7,7 @@ import type {
   Transport,
 } from "../../../../node/core/ports/transport.ts";
 import { KIND } from "../../../../node/core/rpc/messages.ts";
+import { isKnownTo } from "../../../../node/migrations/protocols.ts";
 import type { EventLoop } from "./event-loop.ts";
 import type { Incarnation } from "./incarnation.ts";
 import type { SeededRandom } from "../../seeded-random.ts";
@@ -34,6 +35,8 @@ export interface NetworkConditions {
   /** The maximum bytes in flight per direction and priority. Beyond that, `send` returns false. */
   readonly windowBytes: number;
   readonly distances?: Distances | undefined;
+  /** The nodes that speak an older protocol, as during a rolling upgrade. They run today's code otherwise. */
+  readonly protocols?: Readonly<Record<NodeId, number>> | undefined;
 }
 
 /** Three sites, whose distance adds to the latency of every message between them. */
@@ -187,6 +190,7 @@ export class SimulatedNetwork {
   send(from: Incarnation, to: NodeId, message: Uint8Array, priority: Priority): boolean {
     const connection = this.#connections.get(pairName(from.nodeId, to));
     if (connection === undefined || !isUsable(connection, from)) return false;
+    if (!this.hasEndpoint(from.nodeId, to, message[0]!)) return false;
     const flow = connection.flow(to, priority);
     while (flow.leaving.length > 0 && flow.leaving[0]!.atMs <= this.#loop.nowMs)
       flow.bytes -= flow.leaving.shift()!.bytes;
@@ -222,6 +226,10 @@ export class SimulatedNetwork {
   isConnected(from: Incarnation, to: NodeId): boolean {
     const connection = this.#connections.get(pairName(from.nodeId, to));
     return connection !== undefined && isUsable(connection, from);
+  }
+
+  hasEndpoint(from: NodeId, to: NodeId, endpointId: number): boolean {
+    return [from, to].every((node) => isKnownTo(this.#conditions.protocols?.[node] ?? Infinity, endpointId));
   }
 
   /** Whether this process and every other running one are connected, with no partition between them. */
@@ -435,6 +443,13 @@ class Endpoint implements Transport, PeerDirectory {
 
   send(to: NodeId, message: Uint8Array, priority: Priority): boolean {
     return this.#network.send(this.incarnation, to, message, priority);
+  }
+
+  /** A no-op, because `send` queues nothing. */
+  flush(): void {}
+
+  hasEndpoint(peer: NodeId, endpointId: number): boolean {
+    return this.#network.hasEndpoint(this.incarnation.nodeId, peer, endpointId);
   }
 
   isConnected(peer: NodeId): boolean {

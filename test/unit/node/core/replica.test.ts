@@ -36,13 +36,15 @@ class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
   onDiskAccess: () => void = () => undefined;
   ring: Ring | undefined;
   readResult: ReplicaRead = { kind: "not_found" };
-  readonly rpc = new DirectRpc(undefined, { budget: new MemoryBudget(1_000) });
+  readonly budget = new MemoryBudget(1_000);
+  readonly rpc = new DirectRpc(undefined, { budget: this.budget });
 
   constructor(ring: Ring | undefined) {
     this.ring = ring;
     new Replica({
       ...idleRuntime,
       rpc: this.rpc,
+      budget: this.budget,
       ring: {
         current: () => this.ring,
         isMember: () => this.isMember,
@@ -85,7 +87,8 @@ class ReplicaHarness implements Pick<ReplicaStore, "store" | "read"> {
   }
 
   async sendRead(senderRing: RingVersion) {
-    return (await this.rpc.serve(FROM, READ, { ringVersion: senderRing, body: query })).response;
+    const { response } = await this.rpc.serve(FROM, READ, [{ ringVersion: senderRing, body: query }]);
+    return response?.[0]?.response;
   }
 }
 

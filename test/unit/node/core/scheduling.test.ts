@@ -1,6 +1,31 @@
 import { expect } from "chai";
 import { nodeTimers } from "../../../../node/adapters/runtime.ts";
-import { every, sleep, StepQueue, Throttle } from "../../../../node/core/scheduling.ts";
+import { every, SharedTimers, sleep, StepQueue, Throttle } from "../../../../node/core/scheduling.ts";
+import { SeededRandom } from "../../../support/seeded-random.ts";
+import { EventLoop } from "../../../support/virtual/world/event-loop.ts";
+
+describe("SharedTimers", () => {
+  it("share a timer within a millisecond, fire never late, and cancel one user at a time", async () => {
+    const loop = new EventLoop(SeededRandom.fromSeed(1));
+    const [started, fired]: [number[], string[]] = [[], []];
+    const timers = new SharedTimers({
+      after: (delayMs, run) => (started.push(delayMs), loop.after(delayMs, run)),
+    });
+    const after = (delayMs: number) =>
+      timers.after(0, delayMs, () => fired.push(`${delayMs} at ${loop.nowMs}`));
+    const cancel = after(10);
+    after(10.5);
+    cancel();
+    cancel();
+    after(11);
+    after(10.75);
+    after(20)();
+    after(20.5);
+    await loop.runUntil(100);
+    expect(started).to.deep.equal([10, 11, 10.75, 20, 20.5]);
+    expect(fired).to.deep.equal(["10.5 at 10", "10.75 at 10.75", "11 at 11", "20.5 at 20.5"]);
+  });
+});
 
 describe("StepQueue", () => {
   let nowMs = 0;

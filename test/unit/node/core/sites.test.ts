@@ -40,7 +40,7 @@ describe("a ring over three sites", () => {
     const { cluster, zoneOf } = await startSites(roundTripsMs, { nodes: 6 });
     const zones: number[] = [];
     cluster.observe(({ to, endpoint, isResponse }) => {
-      if (endpoint === "read" && !isResponse) zones.push(zoneOf(to));
+      if (endpoint === "read.batch" && !isResponse) zones.push(zoneOf(to));
     });
     for (const [i, key] of names(12).entries()) await cluster.run(get(cluster.nodes[3 * (i % 2)]!, key));
     return zones;

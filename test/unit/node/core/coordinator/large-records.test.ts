@@ -132,7 +132,7 @@ describe("a node that forwards an overwrite of a large value", () => {
     const client = await connect("carts", 4);
     await client.write({ text: large, context: NONE });
     const sizes: number[] = [];
-    client.cluster.observe(({ endpoint, bytes }) => endpoint === "read" && sizes.push(bytes.length));
+    client.cluster.observe(({ endpoint, bytes }) => endpoint === "read.batch" && sizes.push(bytes.length));
     expect(await client.write({ text: "new" }, client.fallbacks[0])).to.equal("ok");
     expect(Math.max(...sizes)).to.be.within(1, 500);
     expect((await client.get()).values).to.deep.equal(["new"]);

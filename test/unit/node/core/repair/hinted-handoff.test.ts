@@ -169,7 +169,7 @@ describe("HintedHandoff", () => {
       // A read on behalf of a client.
       await handoff.cluster
         .node(OWNER)
-        .call(handoff.node, READ, { ringVersion: ring, body: { ...keyNamed("other"), want: "digest" } });
+        .call(handoff.node, READ, [{ ringVersion: ring, body: { ...keyNamed("other"), want: "digest" } }]);
       for (const hint of batch) await handoff.respond(hint);
       expect(await handoff.sent(), "throttled").to.deep.equal([]);
       await handoff.cluster.advance(MAX_PAUSE_MS);

@@ -433,13 +433,18 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
         const row = { ...client.name, position, digest, record };
         cluster.intercept(
           READ,
-          ({ request: { body }, respond }) =>
-            respond({
-              kind: "found",
-              digest,
-              hintFor: [],
-              record: body.want === "record" ? record : undefined,
-            }),
+          ({ request, respond }) =>
+            respond(
+              request.map(({ body }, index) => ({
+                index,
+                response: {
+                  kind: "found",
+                  digest,
+                  hintFor: [],
+                  record: body.want === "record" ? record : undefined,
+                },
+              })),
+            ),
           [peer],
         );
         cluster.intercept(

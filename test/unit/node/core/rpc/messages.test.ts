@@ -20,7 +20,7 @@ import { nodeId } from "../../../../support/virtual/ring-fixtures.ts";
 import { parseBytes, goldenFiles } from "./golden-files.ts";
 import { requestOf } from "../../../../support/virtual/rpc-fixtures.ts";
 
-const ENDPOINTS = { replicate: REPLICATE, read: READ, "ring.state": RING_STATE } as Record<
+const ENDPOINTS = { replicate: REPLICATE, read: READ.single, "ring.state": RING_STATE } as Record<
   string,
   Endpoint<unknown, unknown>
 >;
@@ -38,8 +38,10 @@ function makeRead(keyBytes: number) {
 describe("peer requests", () => {
   it("carry the remaining time as a non-negative integer", () => {
     const roundTrip = (remainingMs: number): number =>
-      decodeRequest(READ, decodeEnvelope(encodeRequest(READ, { call: 1, remainingMs }, makeRead(1))))
-        .remainingMs;
+      decodeRequest(
+        READ.single,
+        decodeEnvelope(encodeRequest(READ.single, { call: 1, remainingMs }, makeRead(1))),
+      ).remainingMs;
     expect([1.9, -5, 60_000].map(roundTrip)).to.deep.equal([1, 0, 60_000]);
   });
 
@@ -60,7 +62,8 @@ describe("peer requests", () => {
   });
 
   it("reject a key that the storage threads would not accept", () => {
-    const roundTrip = (keyBytes: number) => requestOf(READ, encodeRequest(READ, header, makeRead(keyBytes)));
+    const roundTrip = (keyBytes: number) =>
+      requestOf(READ.single, encodeRequest(READ.single, header, makeRead(keyBytes)));
     expect(roundTrip(64 * 1024).body.key).to.have.lengthOf(64 * 1024);
     expect(() => roundTrip(64 * 1024 + 1)).to.throw(MalformedBytes, "key too large: 65537 bytes");
   });
@@ -112,7 +115,7 @@ describe("replica responses", () => {
       readError("no such thread"),
       outdated,
     ] as const) {
-      expect(roundTrip(READ.response, read)).to.deep.equal(read);
+      expect(roundTrip(READ.single.response, read)).to.deep.equal(read);
     }
   });
 });

@@ -14,7 +14,7 @@ import type { RpcDeps } from "../../../../../node/core/rpc/rpc.ts";
 import { nodeId } from "../../../../support/virtual/ring-fixtures.ts";
 import { EventLoop } from "../../../../support/virtual/world/event-loop.ts";
 import { SeededRandom } from "../../../../support/seeded-random.ts";
-import { createRpc, idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
+import { createRpc, directTransport, idleRuntime } from "../../../../support/virtual/rpc-fixtures.ts";
 
 const peer = nodeId(1);
 const DATA = endpoint("read", varint, varint, "foreground");
@@ -38,6 +38,7 @@ class Node {
       timers: { after: (delayMs, run) => this.loop.after(delayMs, run), soon: (run) => run() },
       observer: { event: (event) => void this.events.push(event) },
       transport: {
+        ...directTransport,
         send: (_to, message) => this.isConnected && !this.isWindowFull && this.sent.push(message) > 0,
         isConnected: () => this.isConnected,
       },

@@ -135,7 +135,7 @@ describe("a write that checks the key's version", () => {
       const { network } = client.cluster;
       const deliver = network.send.bind(network);
       const sendIfKnown: typeof deliver = (from, to, message, priority) =>
-        isKnownTo(owners.some(({ id }) => id === to) ? 5 : 6, message) &&
+        isKnownTo(owners.some(({ id }) => id === to) ? 5 : 6, message[0]!) &&
         deliver(from, to, message, priority);
       mock.method(network, "send", sendIfKnown);
     }

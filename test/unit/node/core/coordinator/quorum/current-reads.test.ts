@@ -85,7 +85,7 @@ describe("a request that reads while all owners are up, and those with the curre
     );
     expect(await client.write({ text: "current", context, timeToLive }, b)).to.equal("ok");
     cluster.drop(({ from, to, endpoint, deliver }) => {
-      const isSlow = endpoint === "read" && to === a && (from === b || from === c);
+      const isSlow = endpoint === "read.batch" && to === a && (from === b || from === c);
       if (isSlow) cluster.loop.after(400, deliver);
       return isSlow;
     });

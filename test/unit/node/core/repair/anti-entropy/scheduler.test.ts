@@ -190,7 +190,7 @@ describe("anti-entropy scheduler", () => {
     await a.copyTo(b, "x");
     a.corruptRow("x");
     const request = { ringVersion: FIRST_RING_VERSION, body: { ...keyNamed("x"), want: "record" } } as const;
-    await b.call(a, READ, request);
+    await b.call(a, READ, [request]);
     await cluster.advance(1_000);
     expect(a.events.some(({ kind }) => kind === "corrupt_rows_repaired")).to.equal(true);
   });
