@@ -138,6 +138,7 @@ export const DIGEST_MUTANTS: readonly Mutant[] = [
   {
     name: "batch_answered_in_order",
     breaks: "a response in a part of a batch goes to the first unanswered read instead of its own",
+    script: "test/unit/node/core/coordinator/quorum/shared-reads.test.ts",
     edits: [
       {
         file: "node/core/rpc/batches.ts",

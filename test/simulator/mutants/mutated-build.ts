@@ -21,7 +21,7 @@ export async function buildMutant(
   const directory = await mkdtemp(join(tmpdir(), "dynamokv-mutant-"));
   const sources =
     (mutant.scenario ?? mutant.script) === undefined
-      ? ["node/core", "test/simulator", "test/support"]
+      ? ["node/core", "node/migrations/protocols.ts", "test/simulator", "test/support"]
       : ["node", "common", "test"];
   for (const path of [...sources, "client/attempts.ts", "package.json"])
     await cp(join(ROOT, path), join(directory, path), { recursive: true });
