@@ -133,11 +133,9 @@ describe("a write that checks the key's version", () => {
 
     function downgrade(owners: readonly TestNode[]): void {
       const { network } = client.cluster;
-      const deliver = network.send.bind(network);
-      const sendIfKnown: typeof deliver = (from, to, message, priority) =>
-        isKnownTo(owners.some(({ id }) => id === to) ? 5 : 6, message[0]!) &&
-        deliver(from, to, message, priority);
-      mock.method(network, "send", sendIfKnown);
+      const hasEndpoint: typeof network.hasEndpoint = (_, to, endpointId) =>
+        !owners.some(({ id }) => id === to) || isKnownTo(5, endpointId);
+      mock.method(network, "hasEndpoint", hasEndpoint);
     }
 
     it("is decided by another", async () => {
