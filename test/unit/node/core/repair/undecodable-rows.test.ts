@@ -435,8 +435,8 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
           READ,
           ({ request, respond }) =>
             respond(
-              request.map(({ body }, index) => ({
-                index,
+              request.map(({ body }, i) => ({
+                index: i,
                 response: {
                   kind: "found",
                   digest,
