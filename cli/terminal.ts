@@ -2,6 +2,7 @@ import { subscribe } from "node:diagnostics_channel";
 import { fstatSync, writeFileSync } from "node:fs";
 import type { Socket } from "node:net";
 import { constants } from "node:os";
+import { CONNECTED_CHANNEL } from "../client/connector.ts";
 import { EXIT, type ExitCode } from "./io.ts";
 import { runCli } from "./program.ts";
 
@@ -30,8 +31,8 @@ export function runInTerminal(args: readonly string[]): Promise<ExitCode> {
  */
 function resetConnectionsOnExit(): void {
   const sockets = new Set<Socket>();
-  subscribe("undici:client:connected", (message) => {
-    const { socket } = message as { socket: Socket };
+  subscribe(CONNECTED_CHANNEL, (message) => {
+    const socket = message as Socket;
     sockets.add(socket.once("close", () => sockets.delete(socket)));
   });
   const destroyAll = (): void => sockets.forEach((socket) => socket.destroy());

@@ -1,11 +1,13 @@
 import { randomInt, randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import {
+  BINARY_SIBLINGS_TYPE,
   CONTEXT_HEADER,
   EMPTY_CONTEXT_TOKEN,
   EXPIRES_HEADER,
   REQUEST_ID_HEADER,
   type RoutingTable,
+  SIBLINGS_TYPE,
 } from "../common/api/http.ts";
 import {
   withRequestId,
@@ -18,6 +20,7 @@ import {
 } from "./batch.ts";
 import { findBinding, readRoutingVariable } from "./binding.ts";
 import { type ChangedKey, type ChangePage, followChanges } from "./changes.ts";
+import { Channels } from "./channel.ts";
 import { DocumentHandle, type DocumentOperation, type DocumentSnapshot, type Path } from "./document.ts";
 import { arePlaintext, EndpointPool, secureEndpoints } from "./endpoints.ts";
 import { contextOf, nameOf, parseDate, Entry, Sibling } from "./entry.ts";
@@ -169,6 +172,11 @@ export interface DynamoClientOptions {
    * Default: false, but see `fromBinding`.
    */
   readonly routing?: boolean | undefined;
+  /**
+   * Sends the calls for keys and items on one WebSocket per endpoint, or as plain requests where that is refused. With
+   * false, they always are plain requests. Default: true.
+   */
+  readonly stream?: boolean | undefined;
 }
 
 export type RequestHeaders = Readonly<Record<string, string>>;
@@ -182,6 +190,7 @@ export class DynamoClient extends ForeignNames {
   readonly #options: DynamoClientOptions;
   #getHeaders: RetryingCallerDeps["getHeaders"];
   readonly #connections: HttpConnections;
+  readonly #channels: Channels | undefined;
   readonly #caller: RetryingCaller;
   /** Watches bypass the queue and have their own connections and retry budget, so they cannot starve other calls. */
   readonly #watchConnections: HttpConnections;
@@ -231,6 +240,10 @@ export class DynamoClient extends ForeignNames {
     setMaxListeners(0, this.#closed.signal);
     this.#queue = new CallQueue({ maxConcurrency, queueTimeoutMs });
     this.#connections = new HttpConnections(maxConcurrency, options);
+    this.#channels =
+      options.stream === false
+        ? undefined
+        : new Channels({ connections: this.#connections, ca: options.ca, queueTimeoutMs });
     this.#watchConnections = new HttpConnections(Number.MAX_SAFE_INTEGER, options);
     const deps = { pool, getHeaders: () => this.#getHeaders() };
     const watchDeps = { ...deps, budget: new RetryBudget(limits), connections: this.#watchConnections };
@@ -253,7 +266,7 @@ export class DynamoClient extends ForeignNames {
           )
         : undefined;
     this.#caller = new RetryingCaller(
-      { ...deps, budget: this.#budget, connections: this.#connections, router },
+      { ...deps, budget: this.#budget, connections: this.#connections, channels: this.#channels, router },
       limits,
     );
   }
@@ -262,8 +275,8 @@ export class DynamoClient extends ForeignNames {
   async get<T = Untyped>(bucket: Name, key: Key, options: GetOptions = {}): Promise<Entry<T>> {
     assertOptions("get", options);
     const name = toBucketKey(bucket, key);
-    const call = this.#getCall(name, options);
-    return this.#toEntry(name, { ...(await this.#send(call)), requestId: call.requestId });
+    const call = acceptSiblings(this.#getCall(name, options));
+    return this.#toEntry(name, await this.#send(call), call);
   }
 
   /**
@@ -402,6 +415,7 @@ export class DynamoClient extends ForeignNames {
       ...this.#options,
       maxConcurrency: DEFAULT_MAX_CONCURRENCY,
       routing: false,
+      stream: false,
     }));
     // During a rotation, only this client may know the previous password.
     client.#getHeaders = this.#getHeaders;
@@ -412,7 +426,7 @@ export class DynamoClient extends ForeignNames {
       delete: (call) => client.delete(bucket, key, call),
       poll: async (etag, waitMs, call) => {
         const result = await client.#watcher.poll(client.#getCall(name, call), etag, waitMs);
-        return result && client.#toEntry(name, result);
+        return result && client.#toEntry(name, result, result);
       },
       closed: this.#closed.signal,
     };
@@ -431,13 +445,13 @@ export class DynamoClient extends ForeignNames {
     const post = async (operations: Value, callOptions: ApplyOptions) => {
       const { bytes: body, contentType } = encodeValue(operations, undefined);
       const write = { method: "POST", ...name, context: undefined, contentType, body } as const;
-      const call = { ...this.#write(write, callOptions), expected: [200, 204] };
+      const call = acceptSiblings({ ...this.#write(write, callOptions), expected: [200, 204] });
       const { requestId } = call;
       const result = await this.#send(call);
       const isEmpty = result.response.status === 204;
       const entry = isEmpty
         ? new Entry({ ...name, siblings: [], context: "" })
-        : this.#toEntry(name, { ...result, requestId });
+        : this.#toEntry(name, result, call);
       return { entry, requestId };
     };
     return new DocumentHandle(
@@ -614,6 +628,7 @@ export class DynamoClient extends ForeignNames {
     // An aborted acquisition still has to withdraw its claim.
     void Promise.allSettled(this.#acquisitions).then(() => this.#leaseClient?.close());
     this.#connections.close();
+    this.#channels?.close();
     this.#watchConnections.close();
     this.#watcher.close();
   }
@@ -625,7 +640,7 @@ export class DynamoClient extends ForeignNames {
   #send(call: Call): Promise<CallResult> {
     // Many calls can share one signal, and Node.js warns about a leak above ten listeners.
     if (call.signal !== undefined) setMaxListeners(0, call.signal);
-    return this.#queue.run(() => this.#caller.call(call), call);
+    return this.#queue.run((waitedMs) => this.#caller.call(call, waitedMs), call);
   }
 
   /**
@@ -645,7 +660,7 @@ export class DynamoClient extends ForeignNames {
 
   #watch<T>(name: BucketKey, parse: (entry: Entry) => T, options: WatchOptions): Watch<T> {
     const createCall = (): Call => this.#getCall(name, options);
-    return this.#watcher.watch(createCall, (result) => parse(this.#toEntry(name, result)), options);
+    return this.#watcher.watch(createCall, (result) => parse(this.#toEntry(name, result, result)), options);
   }
 
   #getCall(name: BucketKey, options: GetOptions): Call {
@@ -657,9 +672,17 @@ export class DynamoClient extends ForeignNames {
     return this.#keyCall({ method: "GET", ...name, query, expected: [200, 300, 404] }, options);
   }
 
-  #toEntry(name: BucketKey, { response, endpoint, requestId }: CallResult & Pick<Call, "requestId">): Entry {
-    const result = parseReadResponse(response, { endpoint, requestId, writes: false });
-    return new Entry({ ...name, ...result, etag: getHeader(response, "etag") });
+  #toEntry(
+    { bucket, key, sort }: BucketKey,
+    { response, endpoint }: CallResult,
+    { requestId }: Pick<Call, "requestId">,
+  ): Entry {
+    const { siblings, context, etag, owners } = parseReadResponse(response, {
+      endpoint,
+      requestId,
+      writes: false,
+    });
+    return new Entry({ bucket, key, sort, siblings, context, etag, owners });
   }
 
   /** Sends a GET that is not for a single key. */
@@ -895,6 +918,13 @@ class Items extends View<Name> {
   protected resolveKey(sort: Name): Key {
     return { key: this.#key, sort };
   }
+}
+
+const ACCEPT_SIBLINGS = `${BINARY_SIBLINGS_TYPE}, ${SIBLINGS_TYPE}`;
+
+/** Not for a watch, which needs the ETag as a header. */
+function acceptSiblings(call: Call): Call {
+  return { ...call, headers: { ...call.headers, Accept: ACCEPT_SIBLINGS } };
 }
 
 /** Tells an entry from the name of a key or item, which has neither a bucket nor a context. */

@@ -81,6 +81,7 @@ interface Health {
  *   failure. After the cooldown, a single request tries it before others follow. If the failure was a timeout, such a
  *   trial would be expensive, so calls avoid the endpoint until it has answered a probe.
  * - Preferred endpoints (the one that a watch has used last) come first, then the rest round-robin.
+ * - Calls on streams stay with a healthy endpoint for as long as that keeps them, so that they share messages.
  * - An endpoint in cooldown is still used if no other is left, so a call never fails because of the client's
  *   own bookkeeping.
  */
@@ -89,6 +90,8 @@ export class EndpointPool {
   readonly #probe: Probe;
   readonly #health = new Map<string, Health>();
   #nextIndex: number;
+  /** The endpoint of the latest attempt on a stream. */
+  #current: string | undefined;
 
   /**
    * @param startIndex where the round-robin starts; random, so that clients do not all start at the first
@@ -126,6 +129,22 @@ export class EndpointPool {
     if (health.failures > 0)
       health.cooldownUntilMs = Math.max(health.cooldownUntilMs, monotonicMs + TRIAL_MS);
     return picked;
+  }
+
+  /** Like `pick`, for an attempt on a stream. `keepsCalls` is asked about the endpoint of the previous one. */
+  pickForStream(
+    tried: readonly string[],
+    monotonicMs: number,
+    keepsCalls: (endpoint: string) => boolean,
+  ): string {
+    const current = this.#current;
+    const stays = current !== undefined && tried.length === 0 && this.#healthOf(current).failures === 0;
+    if (stays && keepsCalls(current)) {
+      for (const endpoint of this.#configured) this.#probeIfDue(endpoint, monotonicMs);
+      return current;
+    }
+    if (current !== undefined) this.#nextIndex = this.#configured.indexOf(current) + 1;
+    return (this.#current = this.pick([], tried, monotonicMs));
   }
 
   hasUntried(tried: readonly string[]): boolean {

@@ -1,9 +1,10 @@
-import dns from "node:dns";
 import { setMaxListeners } from "node:events";
+import type { Socket } from "node:net";
 import type { Dispatcher } from "undici";
 import Pool from "undici/lib/dispatcher/pool.js";
 import { CONTEXT_HEADER, REQUEST_ID_HEADER } from "../common/api/http.ts";
-import { resettingConnector } from "./connector.ts";
+import { type AttemptLimits, AttemptTimer } from "./attempt-timer.ts";
+import { Connector } from "./connector.ts";
 import { DynamoError } from "./errors.ts";
 import type { BucketKey } from "./options.ts";
 
@@ -17,26 +18,13 @@ import type { BucketKey } from "./options.ts";
  * over the application's `fetch`.
  */
 
-export interface HttpRequest {
+/** As a plain request, its timeout counts from when it is assigned a connection. Connecting may take as long again. */
+export interface HttpRequest extends AttemptLimits {
   readonly method: "GET" | "HEAD" | "PUT" | "PATCH" | "POST" | "DELETE";
-  /** As returned by parseEndpoint, such as http://127.0.0.1:8081 or https://shop.example/kv. */
-  readonly endpoint: string;
   /** Relative to the endpoint's path. Sent unchanged, so it must already be percent-encoded. */
   readonly path: string;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array | undefined;
-  /** Counted from when the request is assigned a connection. Connecting may take the same time again. */
-  readonly timeoutMs: number;
-  readonly signal: AbortSignal | undefined;
-  readonly watchdog?: Watchdog | undefined;
-  /** No call waits for it, so it does not keep the process alive. */
-  readonly isBackground?: boolean;
-}
-
-/** Consulted at intervals while a request is pending. If it finds the endpoint frozen, the request times out early. */
-export interface Watchdog {
-  readonly intervalMs: number;
-  readonly isFrozen: () => Promise<boolean>;
 }
 
 /**
@@ -50,8 +38,15 @@ export interface HttpResponse {
   readonly body: Uint8Array;
 }
 
+/** "cut_off" is a lost connection that the client itself has reset, to stop another call. */
 export type TransportErrorReason =
-  "unreachable" | "connection_lost" | "timeout" | "aborted" | "invalid_response" | "invalid_argument";
+  | "unreachable"
+  | "cut_off"
+  | "connection_lost"
+  | "timeout"
+  | "aborted"
+  | "invalid_response"
+  | "invalid_argument";
 
 /** No usable response arrived. `sent` is false only if it is certain that no byte of the request was sent. */
 export class TransportError extends Error {
@@ -81,8 +76,6 @@ export class HttpConnections {
   readonly #maxPerEndpoint: number;
   readonly #tls: TlsOptions;
   readonly #pools = new Map<string, PacedPool>();
-  /** The endpoints that are waiting for a DNS answer. */
-  readonly #resolving = new Set<string>();
   readonly #lifetime = new AbortController();
 
   /**
@@ -122,9 +115,8 @@ export class HttpConnections {
         throw new TransportError("aborted", error.sent, "the client was closed", error);
       // An endpoint that has answered other requests is only slow, and new connections would slow it further.
       if (error.reason === "timeout" && pool.responses === responsesBefore) this.#discard(endpoint, pool);
-      // If the DNS server is down, the request times out before the resolver reports an error.
-      if (error.reason === "timeout" && !error.sent && this.#resolving.has(endpoint))
-        throw new TransportError("timeout", false, `${error.message}: its name did not resolve`);
+      if (error.reason === "timeout" && !error.sent)
+        throw new TransportError("timeout", false, pool.connector.explainTimeout(error.message));
       throw error;
     } finally {
       if (!request.isBackground) foregroundRequests -= 1;
@@ -138,30 +130,20 @@ export class HttpConnections {
   }
 
   #open(endpoint: string, ca: string | undefined): PacedPool {
-    const { servername } = this.#tls;
-    const pool = new PacedPool(new URL(endpoint), ca, {
+    const connector = new Connector({
+      ca,
+      servername: this.#tls.servername,
+      signal: this.#lifetime.signal,
+      isBusy: () => foregroundRequests > 0,
+      watch: watchForAnswers,
+    });
+    const pool = new PacedPool(new URL(endpoint), ca, connector, {
       connections: this.#maxPerEndpoint,
       maxHeaderSize: MAX_HEADER_BYTES,
       maxResponseSize: MAX_RESPONSE_BYTES,
       // Each attempt has its own timer.
       headersTimeout: 0,
       bodyTimeout: 0,
-      // Unlike closing the pool, the signal also aborts connections that are still being established.
-      connect: resettingConnector(
-        {
-          signal: this.#lifetime.signal,
-          lookup: (host, options, callback) => {
-            this.#resolving.add(endpoint);
-            dns.lookup(host, options, (...answer) => {
-              this.#resolving.delete(endpoint);
-              callback(...answer);
-            });
-          },
-          ...(ca === undefined ? {} : { ca }),
-          ...(servername === undefined ? {} : { servername }),
-        },
-        () => foregroundRequests > 0,
-      ),
     });
     this.#pools.set(endpoint, pool);
     const [oldest] = this.#pools.entries();
@@ -181,6 +163,13 @@ export class HttpConnections {
   }
 }
 
+/** Returns a function that tells whether the socket has sent anything since it last received something. */
+function watchForAnswers(socket: Socket): () => boolean {
+  let answeredBytes = 0;
+  socket.on("readable", () => (answeredBytes = socket.bytesWritten));
+  return () => socket.bytesWritten > answeredBytes;
+}
+
 /**
  * The connections to one endpoint, of which only a few are opened at a time. A request that finds none free waits for
  * the first that opens or becomes free.
@@ -191,6 +180,7 @@ export class HttpConnections {
 class PacedPool {
   /** The CA that its connections trust. */
   readonly ca: string | undefined;
+  readonly connector: Connector;
   /** The prefix of its request paths. */
   readonly path: string;
   responses = 0;
@@ -200,12 +190,18 @@ class PacedPool {
   #turns: number;
   #isClosing = false;
 
-  constructor(url: URL, ca: string | undefined, options: Pool.Options & { connections: number }) {
+  constructor(
+    url: URL,
+    ca: string | undefined,
+    connector: Connector,
+    options: Pool.Options & { connections: number },
+  ) {
     this.ca = ca;
+    this.connector = connector;
     this.path = url.pathname === "/" ? "" : url.pathname;
     // A higher connection limit allows more handshakes at a time. The unlimited pool for watches is not paced.
     this.#turns = Math.max(MIN_HANDSHAKES, Math.ceil(options.connections / 16));
-    this.#pool = new Pool(url.origin, options)
+    this.#pool = new Pool(url.origin, { ...options, connect: (...args) => connector.connect(...args) })
       .on("connect", () => this.release())
       .on("disconnect", () => (this.#turns -= 1));
   }
@@ -259,8 +255,7 @@ interface Resolvers {
 class Attempt implements Dispatcher.DispatchHandler {
   readonly #request: HttpRequest;
   readonly #resolvers: Resolvers;
-  readonly #timer: NodeJS.Timeout;
-  readonly #watchdogTimer: NodeJS.Timeout | undefined;
+  readonly #timer: AttemptTimer;
   readonly #chunks: Buffer[] = [];
   #head: Pick<HttpResponse, "status" | "headers"> = { status: 0, headers: {} };
   /** Set when the request is assigned a connection. Until then, nothing has been sent. */
@@ -271,19 +266,16 @@ class Attempt implements Dispatcher.DispatchHandler {
   constructor(request: HttpRequest, resolvers: Resolvers) {
     this.#request = request;
     this.#resolvers = resolvers;
-    this.#timer = setTimeout(this.#onTimeout, request.timeoutMs);
-    // Sockets never keep the process alive. This timer does.
-    if (request.isBackground) this.#timer.unref();
-    this.#watchdogTimer =
-      request.watchdog && setTimeout(() => void this.#checkEndpoint(), request.watchdog.intervalMs);
-    request.signal?.addEventListener("abort", this.#onAbort, { once: true });
+    this.#timer = new AttemptTimer(request, (cause, message) =>
+      this.#fail(cause === "frozen" ? "timeout" : cause, message),
+    );
   }
 
   onRequestStart(connection: Dispatcher.DispatchController): void {
     // Throwing keeps the connection, whereas `abort` would close it and cost an overloaded node another handshake.
     if (this.#isSettled) throw new Error("request abandoned before it was sent");
     this.#connection = connection;
-    this.#timer.refresh();
+    this.#timer.restart();
   }
 
   onResponseStart(_: unknown, status: number, headers: ResponseHeaders): void {
@@ -317,19 +309,6 @@ class Attempt implements Dispatcher.DispatchHandler {
     }
   }
 
-  readonly #onTimeout = (): void => {
-    const { endpoint, timeoutMs } = this.#request;
-    this.#fail("timeout", `${endpoint} did not respond within ${Math.round(timeoutMs)} ms`);
-  };
-
-  async #checkEndpoint(): Promise<void> {
-    const { endpoint, watchdog } = this.#request;
-    if (await watchdog!.isFrozen()) this.#fail("timeout", `${endpoint} has stopped responding`);
-    else if (!this.#isSettled) this.#watchdogTimer!.refresh();
-  }
-
-  readonly #onAbort = (): void => this.#fail("aborted", "aborted by the caller");
-
   #fail(reason: TransportErrorReason, message: string, cause?: unknown): void {
     // Once the response is complete, the connection may be serving another request.
     if (this.#isSettled) return;
@@ -346,9 +325,7 @@ class Attempt implements Dispatcher.DispatchHandler {
   #settle(notify: () => void): void {
     if (this.#isSettled) return;
     this.#isSettled = true;
-    clearTimeout(this.#timer);
-    clearTimeout(this.#watchdogTimer);
-    this.#request.signal?.removeEventListener("abort", this.#onAbort);
+    this.#timer.stop();
     notify();
   }
 }
@@ -357,7 +334,7 @@ class Attempt implements Dispatcher.DispatchHandler {
  * Unwraps an AggregateError, which has no message of its own and occurs when a host has several addresses. In Jest's
  * sandbox, `instanceof` would not recognize it.
  */
-function messageOf(error: Error & { errors?: Error[] }): string {
+export function messageOf(error: Error & { errors?: Error[] }): string {
   return error.errors?.map(messageOf).join("; ") ?? error.message;
 }
 
@@ -368,7 +345,7 @@ function codeOf(error: Error): string {
 /** Error codes for a response that is not HTTP, or is larger than any that a node sends. */
 const INVALID_RESPONSE_CODES = /^HPE_|^UND_ERR_(?:HEADERS_OVERFLOW|RES_EXCEEDED_MAX_SIZE)$/;
 /** Fits siblings totaling 16 MiB in base64, with headroom. */
-const MAX_RESPONSE_BYTES = 64 * 1024 * 1024;
+export const MAX_RESPONSE_BYTES = 64 * 1024 * 1024;
 const MAX_HEADER_BYTES = 256 * 1024;
 const MIN_HANDSHAKES = 4;
 /** Bounds memory as the addresses in the routing table change. */
@@ -430,9 +407,10 @@ const ENCODED: readonly string[] = Array.from({ length: 256 }, (_, byte) => {
 
 /** Builds a query string without the "?", omitting undefined parameters. Values must already be escaped. */
 export function buildQuery(parameters: Readonly<Record<string, string | number | undefined>>): string {
-  return Object.entries(parameters)
-    .flatMap(([name, value]) => (value === undefined ? [] : [`${name}=${value}`]))
-    .join("&");
+  let query = "";
+  for (const name in parameters)
+    if (parameters[name] !== undefined) query += `${query === "" ? "" : "&"}${name}=${parameters[name]}`;
+  return query;
 }
 
 /** The details of a request that are needed to report its errors. */
@@ -469,7 +447,7 @@ export function errorFromResponse(response: HttpResponse, meta: RequestMeta): Dy
 
 export function errorFromTransport(error: TransportError, meta: RequestMeta): DynamoError {
   return new DynamoError(error.message, {
-    code: error.reason,
+    code: error.reason === "cut_off" ? "connection_lost" : error.reason,
     maybeApplied: meta.writes && error.sent,
     requestId: meta.requestId,
     retriable: !NON_RETRIABLE_REASONS.includes(error.reason),

@@ -291,6 +291,7 @@ const OPTIONS = {
     "queueTimeoutMs",
     "headers",
     "routing",
+    "stream",
   ],
   get: [...CALL, ...READ, "consistent", "requestId"],
   watch: [...CALL, ...READ, "onError"],
@@ -339,7 +340,16 @@ export function assertOptions(call: CallKind, options: object): void {
   }
   // These limit what a call destroys. An undefined one is a mistake, and must not lift the limit.
   assertDefined(call, options, call === "deleteRange" ? ["from", "to", "prefix"] : CONDITION);
-  for (const name of ["ifAbsent", "ifNew", "ttlFromNow", "consistent", "atomic", "includeItems", "values"]) {
+  for (const name of [
+    "ifAbsent",
+    "ifNew",
+    "ttlFromNow",
+    "consistent",
+    "atomic",
+    "includeItems",
+    "values",
+    "stream",
+  ]) {
     const { [name]: flag = false } = options as Record<string, unknown>;
     if (typeof flag !== "boolean") throw invalid(`needs true or false for ${name}`);
   }

@@ -1,8 +1,7 @@
 import { DynamoError } from "./errors.ts";
-import type { Call } from "./retry.ts";
 import { KEY_PATH } from "./router.ts";
 
-/** The client's queue of calls: rule 11 of docs/reference/client-contract.md. */
+/** The client's queue of calls, and that of each endpoint's window: rules 11 and 24 of docs/reference/client-contract.md. */
 
 /** The queue stands if its oldest call is this much older than its newest. A younger call is fresh. */
 const STANDING_MS = 100;
@@ -15,12 +14,20 @@ const RECHECK_MS = 100;
 /** The key of a call that can touch any key, such as a batch or a listing. */
 const ANY_KEY = "";
 
-type QueuedRequest = Partial<
-  Pick<Call, "method" | "path" | "signal" | "requestId" | "firstSentMs" | "isRepeat">
->;
+/** The fields of a Call that matter to a queue. */
+export interface QueuedRequest {
+  readonly method?: string;
+  readonly path?: string;
+  readonly signal?: AbortSignal | undefined;
+  readonly requestId?: string;
+  readonly firstSentMs?: number | undefined;
+  readonly isRepeat?: boolean;
+}
 
 interface Waiter {
   readonly sinceMs: number;
+  /** How long the call had already waited in other queues. */
+  readonly waitedMs: number;
   /** How many turns the queue had given when the call arrived. Calls that were queued at once share it. */
   readonly turns: number;
   /** Takes the call out of the queue, and starts it. */
@@ -63,7 +70,9 @@ class Line {
  * pool and time out there as if the node were unresponsive.
  */
 export class CallQueue {
-  readonly #maxConcurrency: number;
+  #limit: number;
+  /** The application has asked for one call at a time, and so relies on their order. */
+  readonly #isSerial: boolean;
   readonly #queueTimeoutMs: number;
   readonly #waiting = new Line();
   /** The waiting calls that may overtake, because no write to their key was waiting when they arrived. */
@@ -78,52 +87,92 @@ export class CallQueue {
 
   /** @param queueTimeoutMs how long a call may stay queued */
   constructor({ maxConcurrency, queueTimeoutMs }: { maxConcurrency: number; queueTimeoutMs: number }) {
-    this.#maxConcurrency = maxConcurrency;
+    this.#limit = maxConcurrency;
+    this.#isSerial = maxConcurrency === 1;
     this.#queueTimeoutMs = queueTimeoutMs;
   }
 
-  /**
-   * Rejects with DynamoError client_busy or aborted if the call never left the queue; nothing was sent then.
-   * The error has the fields of `request`, so that the application can repeat it.
-   */
-  async run<T>(call: () => Promise<T>, request: QueuedRequest): Promise<T> {
-    if (this.#running < this.#maxConcurrency && this.#waiting.size === 0) this.#running += 1;
-    else await this.#waitForTurn(request);
+  /** How many calls may run at once. Lowering it stops none. */
+  get limit(): number {
+    return this.#limit;
+  }
+
+  set limit(limit: number) {
+    this.#limit = limit;
+    this.#admit();
+  }
+
+  /** The number of calls that run or wait. */
+  get size(): number {
+    return this.#running + this.#waiting.size;
+  }
+
+  /** Runs the call at its turn, and tells it how long it has waited. Rejects like `wait`. */
+  async run<T>(call: (waitedMs: number) => Promise<T>, request: QueuedRequest): Promise<T> {
+    const waitedMs = this.tryEnter() ? 0 : await this.wait(request, 0).turn;
     try {
-      return await call();
+      return await call(waitedMs);
     } finally {
-      this.#running -= 1;
-      this.#admit();
+      this.leave();
     }
   }
 
-  #waitForTurn(request: QueuedRequest): Promise<void> {
+  /** Takes a place if one is free and no call is waiting. Give it back with `leave`. */
+  tryEnter(): boolean {
+    if (this.#running >= this.#limit || this.#waiting.size > 0) return false;
+    this.#running += 1;
+    return true;
+  }
+
+  /**
+   * Queues a call. `turn` resolves with the time that it has waited here, once it has a place. Give that back with `leave`.
+   * If the call never leaves the queue, `turn` rejects with the error of `withdraw`, or with DynamoError client_busy or
+   * aborted. That has the fields of `request`, so that the application can repeat it.
+   *
+   * @param waitedMs how long the call has already waited in other queues
+   */
+  wait(
+    request: QueuedRequest,
+    waitedMs: number,
+  ): { turn: Promise<number>; withdraw: (error: Error) => void } {
     const { signal, requestId = "", firstSentMs, isRepeat = false } = request;
-    return new Promise((resolve, reject) => {
-      const sinceMs = performance.now();
-      const dequeue = (): void => {
-        clearTimeout(timer);
-        signal?.removeEventListener("abort", abort);
-        remove();
-      };
-      const fail = (code: "client_busy" | "aborted", message: string): void => {
-        dequeue();
-        const atMs = performance.now();
-        this.#gaveUp = { atMs, afterMs: atMs - sinceMs };
-        const retriable = code === "client_busy";
-        reject(new DynamoError(message, { code, retriable, requestId, firstSentMs, maybeApplied: isRepeat }));
-      };
-      const abort = (): void => fail("aborted", "aborted by the caller while queued");
-      const timer = setTimeout(() => fail("client_busy", this.#busyMessage()), this.#queueTimeoutMs);
-      signal?.addEventListener("abort", abort, { once: true });
-      const start = (): void => {
-        dequeue();
-        resolve();
-      };
-      const remove = this.#add({ sinceMs, turns: this.#turns, start }, request);
-      if (signal?.aborted) abort();
-      else this.#admit();
-    });
+    const { promise: turn, resolve, reject } = Promise.withResolvers<number>();
+    const sinceMs = performance.now();
+    let isQueued = true;
+    const dequeue = (): void => {
+      isQueued = false;
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", abort);
+      remove();
+    };
+    const withdraw = (error: Error): void => {
+      if (!isQueued) return;
+      dequeue();
+      reject(error);
+    };
+    const fail = (code: "client_busy" | "aborted", message: string): void => {
+      const atMs = performance.now();
+      this.#gaveUp = { atMs, afterMs: atMs - sinceMs + waitedMs };
+      const retriable = code === "client_busy";
+      withdraw(new DynamoError(message, { code, retriable, requestId, firstSentMs, maybeApplied: isRepeat }));
+    };
+    const abort = (): void => fail("aborted", "aborted by the caller while queued");
+    const leftMs = Math.max(0, Math.ceil(this.#queueTimeoutMs - waitedMs));
+    const timer = setTimeout(() => fail("client_busy", this.#busyMessage()), leftMs);
+    signal?.addEventListener("abort", abort, { once: true });
+    const start = (): void => {
+      dequeue();
+      resolve(performance.now() - sinceMs);
+    };
+    const remove = this.#add({ sinceMs, waitedMs, turns: this.#turns, start }, request);
+    if (signal?.aborted) abort();
+    else this.#admit();
+    return { turn, withdraw };
+  }
+
+  leave(): void {
+    this.#running -= 1;
+    this.#admit();
   }
 
   /** Returns the function that removes the call. */
@@ -149,7 +198,7 @@ export class CallQueue {
   }
 
   #admit(): void {
-    while (this.#running < this.#maxConcurrency && this.#waiting.size > 0) {
+    while (this.#running < this.#limit && this.#waiting.size > 0) {
       const next = this.#next();
       if (next === undefined) return this.#admitLater();
       this.#running += 1;
@@ -172,7 +221,7 @@ export class CallQueue {
     const oldest = this.#waiting.oldest!;
     const newest = this.#independent.newest ?? oldest;
     // In a single burst, no call has more time left than the oldest.
-    if (this.#maxConcurrency === 1 || newest.sinceMs - oldest.sinceMs < STANDING_MS) return oldest;
+    if (this.#isSerial || newest.sinceMs - oldest.sinceMs < STANDING_MS) return oldest;
     const nowMs = performance.now();
     const overtakes =
       nowMs - oldest.sinceMs < this.#queueTimeoutMs / 2 &&
@@ -184,17 +233,16 @@ export class CallQueue {
   }
 
   /** Whether the call will probably be canceled soon. If it were in flight then, it would take its connection along. */
-  #isLate({ sinceMs }: Waiter, nowMs: number): boolean {
+  #isLate({ sinceMs, waitedMs }: Waiter, nowMs: number): boolean {
     const { atMs, afterMs } = this.#gaveUp;
-    return (
-      nowMs - atMs < PATIENCE_MEMORY_MS && nowMs - sinceMs > afterMs / 2 && nowMs - sinceMs < afterMs * 2
-    );
+    const totalMs = nowMs - sinceMs + waitedMs;
+    return nowMs - atMs < PATIENCE_MEMORY_MS && totalMs > afterMs / 2 && totalMs < afterMs * 2;
   }
 
   #busyMessage(): string {
     return (
       `client queue timeout: the call was not sent within ${this.#queueTimeoutMs} ms ` +
-      `(${this.#maxConcurrency} calls in flight, ${this.#waiting.size} queued); make fewer concurrent calls ` +
+      `(${this.#running} calls in flight, ${this.#waiting.size} queued); make fewer concurrent calls ` +
       "or raise queueTimeoutMs"
     );
   }

@@ -1,11 +1,14 @@
 import {
+  BINARY_SIBLINGS_TYPE,
   DEFAULT_CONTENT_TYPE,
   CONTEXT_HEADER,
   EXPIRES_HEADER,
   MODIFIED_HEADER,
   OWNERS_HEADER,
   RENEWABLE_UNTIL_HEADER,
+  SIBLINGS_TYPE,
 } from "../common/api/http.ts";
+import { parseBinarySiblings } from "./binary-siblings.ts";
 import {
   parseDate,
   type Entry,
@@ -43,40 +46,58 @@ import type { CallResult } from "./retry.ts";
 /** Parses the responses to reads, and fetches the pages of scans and key listings. */
 
 /**
- * The result of a read: one value (200), several (300) or none (404). A 404 counts only if it came from a
+ * The result of a read: the siblings format, or one value (200), several (300) or none (404). A 404 counts only if it came from a
  * node; one from a proxy or the wrong port must never be mistaken for a missing key.
  */
 export interface ReadResponse {
   readonly siblings: readonly Sibling[];
   readonly context: string;
+  readonly etag: string;
   readonly owners: OwnersResponded | undefined;
 }
 
 export function parseReadResponse(response: HttpResponse, meta: RequestMeta): ReadResponse {
+  // A stored value can have any content type, but unlike the siblings format it comes with its time.
+  const isFormat = response.status === 200 && getHeader(response, MODIFIED_HEADER) === "";
+  const format = isFormat ? getHeader(response, "content-type") : "";
+  if (isType(format, BINARY_SIBLINGS_TYPE)) {
+    const result = parseBinarySiblings(response.body);
+    if (result === undefined) throw invalidResponse("malformed siblings", meta);
+    return result;
+  }
   const context = getHeader(response, CONTEXT_HEADER);
+  const etag = getHeader(response, "etag");
   const owners = parseOwners(getHeader(response, OWNERS_HEADER));
   switch (response.status) {
     case 200: {
-      const contentType = getHeader(response, "content-type") || DEFAULT_CONTENT_TYPE;
-      const modified = parseDate(getHeader(response, MODIFIED_HEADER));
       // A document has no context.
       if (context === "" && owners === undefined) throw invalidResponse("a value without a context", meta);
+      if (isType(format, SIBLINGS_TYPE))
+        return { siblings: parseSiblings(response, meta), context, etag, owners };
+      const contentType = getHeader(response, "content-type") || DEFAULT_CONTENT_TYPE;
+      const modified = parseDate(getHeader(response, MODIFIED_HEADER));
       const expires = parseDate(getHeader(response, EXPIRES_HEADER));
       const renewableUntil = parseDate(getHeader(response, RENEWABLE_UNTIL_HEADER));
       return {
         siblings: [new Sibling({ bytes: response.body, contentType, modified, expires, renewableUntil })],
         context,
+        etag,
         owners,
       };
     }
     case 300:
-      return { siblings: parseSiblings(response, meta), context, owners };
+      return { siblings: parseSiblings(response, meta), context, etag, owners };
     default: {
       const error = errorFromResponse(response, meta);
       if (error.code !== "key_not_found") throw error;
-      return { siblings: [], context, owners };
+      return { siblings: [], context, etag, owners };
     }
   }
+}
+
+/** A proxy may add a parameter. */
+function isType(header: string, type: string): boolean {
+  return header === type || header.startsWith(`${type};`);
 }
 
 function parseOwners(header: string): OwnersResponded | undefined {
@@ -87,8 +108,8 @@ function parseOwners(header: string): OwnersResponded | undefined {
 function parseSiblings(response: HttpResponse, meta: RequestMeta): Sibling[] {
   const body = parseJson(response.body);
   const list = isObject(body) ? body["siblings"] : undefined;
-  if (!Array.isArray(list) || list.length < 2)
-    throw invalidResponse("status 300 without a list of siblings", meta);
+  if (!Array.isArray(list) || (response.status === 300 && list.length < 2))
+    throw invalidResponse(`status ${response.status} without a list of siblings`, meta);
   return list.map((item: unknown) => {
     const sibling = parseSibling(item);
     if (sibling === undefined) throw invalidResponse("a sibling without a value or contentType", meta);

@@ -97,10 +97,14 @@ describe("architecture: package versions", () => {
     expect(versions).to.deep.equal(Array(4).fill(version));
   });
 
-  it("pins the client to the tested undici, because the client imports private files of it", () => {
+  it("pins the client to the tested undici, because the client imports private files of it, and gives ranges otherwise", () => {
     const { dependencies } = readJson("package.json") as LockedPackage;
     const client = readJson("client/package.json") as LockedPackage;
-    expect(client.dependencies).to.deep.equal({ undici: dependencies!["undici"] });
+    expect(client.dependencies).to.deep.equal({
+      undici: dependencies!["undici"],
+      ws: `^${dependencies!["ws"]}`,
+      "@opentelemetry/api": "^1.4.0",
+    });
   });
 
   it("builds the image on the exact version of Node.js that tools/node has for Linux", () => {

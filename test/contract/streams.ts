@@ -85,6 +85,12 @@ class Scene {
     return this.servers.flatMap(({ requests }) => requests.filter((request) => keyOf(request) === key));
   }
 
+  attemptsOf(key: string): number[] {
+    return this.requestsFor(key)
+      .map((request) => attemptOf(request))
+      .toSorted((a, b) => a - b);
+  }
+
   async expectHeld(count: number): Promise<void> {
     await until(`${count} calls have arrived`, () => this.held.length >= count);
     await sleep(QUIET_MS);
@@ -216,6 +222,8 @@ export function describeStreams(commandLine: string): void {
             bind({ password });
             // A client need not read the password again before the old one is refused.
             scene.login = login(password);
+            // Nor more often than once a second.
+            await sleep(1_100);
             await scene.ok("get");
             expect(requests.at(-1)!.call, "on a stream").to.not.equal(undefined);
           }
@@ -272,7 +280,7 @@ export function describeStreams(commandLine: string): void {
           brief.streams.answer = () => (brief.streams.upgrades.length === 1 ? { status: 503 } : undefined);
           const startedMs = performance.now();
           await scene.ok("put", "first");
-          expect(scene.requestsFor("first").map(attemptOf)).to.deep.equal([1]);
+          expect(scene.attemptsOf("first")).to.deep.equal([1]);
           await until("a stream is used", async () => {
             await scene.ok("get");
             return brief.requests.at(-1)!.call !== undefined;
@@ -286,14 +294,19 @@ export function describeStreams(commandLine: string): void {
       );
 
       test(
-        "a write that waited for an upgrade in vain was not sent",
+        "behind a proxy that answers no upgrade, calls are plain requests, and only the first one waits",
         async (scene) => {
-          const { streams } = scene.server;
-          streams.answer = () => (streams.upgrades.length === 1 ? "" : undefined);
+          scene.server.streams.answer = () => "";
           await scene.ok("put");
-          expect(scene.requestsFor("k").map(attemptOf)).to.deep.equal([1]);
+          const startedMs = performance.now();
+          const puts = times(20, (i) => scene.ok("put", `held-${i}`));
+          await until(() => scene.held.length === 20);
+          expect(performance.now() - startedMs).to.be.below(2 * SLACK_MS);
+          for (const each of scene.held) each.release();
+          await Promise.all(puts);
+          expect(scene.server.requests.map((each) => attemptOf(each))).to.deep.equal(times(21, () => 1));
         },
-        { timeoutMs: 2_500 },
+        { timeoutMs: 5_000 },
       );
 
       test(
@@ -326,8 +339,7 @@ export function describeStreams(commandLine: string): void {
               undefined,
               undefined,
             ]);
-            if (ending !== "a response")
-              expect(scene.requestsFor(put.key).map(attemptOf)).to.deep.equal([1, 2]);
+            if (ending !== "a response") expect(scene.attemptsOf(put.key)).to.deep.equal([1, 2]);
             expect(scene.requestsFor(other.key)).to.have.length(1);
             await sleep(300);
             expect(put.call.stream.isEnded, "the stream has ended").to.equal(false);
@@ -347,7 +359,7 @@ export function describeStreams(commandLine: string): void {
         await sleep(2);
         expect(put.call.stream.isReset, "the stream is reset").to.equal(true);
         expect([(await get.reply).error, (await other.reply).error]).to.deep.equal([undefined, undefined]);
-        expect(scene.requestsFor(other.key).map(attemptOf)).to.deep.equal([1, 2]);
+        expect(scene.attemptsOf(other.key)).to.deep.equal([1, 2]);
         expect(scene.requestsFor(put.key)).to.have.length(1);
       });
 
@@ -431,7 +443,7 @@ export function describeStreams(commandLine: string): void {
             scene.held[i]!.release();
           }
           await Promise.all(puts);
-          expect(scene.server.requests.map(attemptOf)).to.deep.equal(times(9, () => 1));
+          expect(scene.server.requests.map((each) => attemptOf(each))).to.deep.equal(times(9, () => 1));
         },
         { timeoutMs: 1_500 },
       );
@@ -459,7 +471,7 @@ export function describeStreams(commandLine: string): void {
               ...keys.map((key, i) => scene.ok("put", key, { deadlineMs: deadlines[i % deadlines.length] })),
             ]);
             for (const key of keys)
-              expect(scene.requestsFor(key).map(attemptOf).sort(), key).to.deep.equal(
+              expect(scene.attemptsOf(key), key).to.deep.equal(
                 times(scene.requestsFor(key).length, (i) => i + 1),
               );
           },
@@ -544,7 +556,7 @@ export function describeStreams(commandLine: string): void {
           put.release();
           const { error } = await put.reply;
           if (error !== undefined) expect(error).to.include({ code: "invalid_response", maybeApplied: true });
-          const attempts = scene.requestsFor(put.key).map(attemptOf);
+          const attempts = scene.attemptsOf(put.key);
           expect(attempts).to.deep.equal([1, 2].slice(0, attempts.length));
           await scene.ok("get");
         });

@@ -34,14 +34,24 @@ describe("the dynamokv npm package", function () {
     await harness.remove();
   });
 
-  /** Installs offline, so npm fails if the client depends on anything other than undici. */
+  /** Installs offline, so npm fails if the client depends on anything else. */
   async function install(): Promise<void> {
     mkdirSync(shop);
     writeFileSync(path.join(shop, "package.json"), `{ "type": "module" }`);
     const pack = ["pack", "--loglevel=error", "--pack-destination", scratch];
     await Promise.all([
       run("npm", [...pack, "--ignore-scripts=false", "./client"], { cwd: ROOT }),
-      run("npm", [...pack, "--ignore-scripts", "./node_modules/undici"], { cwd: ROOT }),
+      run(
+        "npm",
+        [
+          ...pack,
+          "--ignore-scripts",
+          "./node_modules/undici",
+          "./node_modules/ws",
+          "./node_modules/@opentelemetry/api",
+        ],
+        { cwd: ROOT },
+      ),
     ]);
     const packages = readdirSync(scratch).filter((name) => name.endsWith(".tgz"));
     const quiet = ["--offline", "--no-audit", "--no-fund"];
@@ -54,11 +64,11 @@ describe("the dynamokv npm package", function () {
     return (await run(process.execPath, args, { cwd: shop })).stdout.trim();
   }
 
-  it("depends only on undici and has no install scripts", () => {
+  it("depends only on undici, ws and OpenTelemetry's API, and has no install scripts", () => {
     const installedPackages = readdirSync(path.join(shop, "node_modules")).filter(
       (name) => !name.startsWith("."),
     );
-    expect(installedPackages).to.have.members(["dynamokv", "undici"]);
+    expect(installedPackages).to.have.members(["dynamokv", "undici", "ws", "@opentelemetry"]);
     const lockfile = readFileSync(path.join(shop, "package-lock.json"), "utf8");
     expect(lockfile).not.to.include("hasInstallScript");
   });

@@ -86,11 +86,10 @@ describe("the commands in the documentation run as written", function () {
         cpSync(from, to, { recursive: true, verbatimSymlinks: true });
       else if (![".git", ".local", ".ci", "myapp"].includes(name)) symlinkSync(from, to);
     }
-    // npm reuses the installed copy, so it needs no registry.
+    // npm reuses the installed copies, so it needs no registry.
     mkdirSync(path.join(checkout, "myapp/node_modules"), { recursive: true });
-    cpSync(path.join(ROOT, "node_modules/undici"), path.join(checkout, "myapp/node_modules/undici"), {
-      recursive: true,
-    });
+    for (const name of ["node_modules/undici", "node_modules/ws", "node_modules/@opentelemetry/api"])
+      cpSync(path.join(ROOT, name), path.join(checkout, "myapp", name), { recursive: true });
   });
   afterEach(async () => {
     await shell("./dynamokv local wipe");

@@ -5,6 +5,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { expect } from "chai";
 import { DynamoClient } from "../../client/client.ts";
+import { openClientAt } from "../support/clients/stream-spy.ts";
 import { losePackets, sendQueues } from "../support/real/client-packets.ts";
 import { FaultCluster } from "../support/real/fault-cluster.ts";
 import { until } from "../support/until.ts";
@@ -195,26 +196,27 @@ describe("writes whose packets are lost until their client has given up", () => 
       expect(replaced).to.deep.equal([]);
     });
 
-    it(`a range delete over ${scheme} does not run again after it has succeeded on another node`, async () => {
-      const endpoints = cluster.nodes.map((node) => node.url(scheme));
-      const client = new DynamoClient({
-        endpoints,
-        ca: scheme === "https" ? readFileSync(cluster.caFile, "utf8") : undefined,
-        timeoutMs: 60_000,
+    for (const stream of [true, false])
+      it(`a range delete over ${scheme}${stream ? " on a stream" : ""} does not run again after it has succeeded on another node`, async () => {
+        const endpoints = cluster.nodes.map((node) => node.url(scheme));
+        const ca = scheme === "https" ? readFileSync(cluster.caFile, "utf8") : undefined;
+        const options = { endpoints, ca, stream, timeoutMs: 60_000 };
+        const client = stream ? await openClientAt(lossy.url(scheme), options) : new DynamoClient(options);
+        const inboxes = Array.from({ length: 6 }, (_, user) =>
+          client.items("mail", `${scheme}-${stream}-${user}`),
+        );
+        try {
+          // These open the connections.
+          await Promise.all(inboxes.map((inbox) => inbox.put("old", "mail")));
+          await losePackets(lossy, async () => {
+            await Promise.all(inboxes.map((inbox) => inbox.deleteRange({ all: true })));
+            await Promise.all(inboxes.map((inbox) => inbox.put("new", "mail")));
+          });
+          for (const inbox of inboxes) expect((await inbox.get("new")).value).to.equal("mail");
+        } finally {
+          client.close();
+        }
       });
-      const inboxes = Array.from({ length: 6 }, (_, user) => client.items("mail", `${scheme}-${user}`));
-      try {
-        // These open the connections.
-        await Promise.all(inboxes.map((inbox) => inbox.put("old", "mail")));
-        await losePackets(lossy, async () => {
-          await Promise.all(inboxes.map((inbox) => inbox.deleteRange({ all: true })));
-          await Promise.all(inboxes.map((inbox) => inbox.put("new", "mail")));
-        });
-        for (const inbox of inboxes) expect((await inbox.get("new")).value).to.equal("mail");
-      } finally {
-        client.close();
-      }
-    });
   }
 
   for (const [name, [file, ...args]] of Object.entries(REPEATERS))

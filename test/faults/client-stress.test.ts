@@ -55,24 +55,25 @@ describe("the client under stress", function () {
     expect(new Set(siblings.flatMap((sibling) => sibling.json() as number[])).size).to.equal(300);
   });
 
-  it("succeeds within its timeout after a firewall has silently dropped all idle connections", async () => {
-    const [endpoint] = endpoints as [string];
-    const client = new DynamoClient({ endpoints: [endpoint] });
-    try {
-      await client.putBlind("carts", "eve", "milk");
-      const ports = (): number[] => localPortsTo(Number(new URL(endpoint).port));
-      // The client opens a few connections at a time, and reuses those that become free meanwhile.
-      await eventually(async () => {
-        await Promise.all(Array.from({ length: 30 }, () => client.get("carts", "eve")));
-        expect(ports().length).to.be.greaterThan(20);
-      });
-      await blackhole(ports());
-      expect((await client.get("carts", "eve")).text()).to.equal("milk");
-    } finally {
-      client.close();
-      await runNft("table ip blackhole\ndelete table ip blackhole\n");
-    }
-  });
+  for (const stream of [true, false])
+    it(`succeeds within its timeout after a firewall has silently dropped ${stream ? "its stream" : "all idle connections"}`, async () => {
+      const [endpoint] = endpoints as [string];
+      const client = new DynamoClient({ endpoints: [endpoint], stream });
+      try {
+        await client.putBlind("carts", "eve", "milk");
+        const ports = (): number[] => localPortsTo(Number(new URL(endpoint).port));
+        // The client opens a few connections at a time, and reuses those that become free meanwhile.
+        await eventually(async () => {
+          await Promise.all(Array.from({ length: 30 }, () => client.get("carts", "eve")));
+          expect(ports().length).to.be.greaterThan(stream ? 0 : 20);
+        });
+        await blackhole(ports());
+        expect((await client.get("carts", "eve")).text()).to.equal("milk");
+      } finally {
+        client.close();
+        await runNft("table ip blackhole\ndelete table ip blackhole\n");
+      }
+    });
 });
 
 /** Returns the local ports of the established connections to `port`. */

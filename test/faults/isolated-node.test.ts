@@ -6,6 +6,7 @@ import { DynamoClient, type DynamoError, type Target } from "../../client/client
 import { until, WAIT_TIMEOUT_MS } from "../support/until.ts";
 import { startBalancer } from "./harness/applications/balancer.ts";
 import { waitForConvergence } from "../support/real/convergence.ts";
+import { openClientAt } from "../support/clients/stream-spy.ts";
 import { FaultCluster } from "../support/real/fault-cluster.ts";
 import type { FaultNode } from "../support/real/fault-node.ts";
 import { between } from "../support/real/packet-filter.ts";
@@ -95,7 +96,10 @@ describe("faults: many Node.js clients with default options, and a node that has
   for (const name of ["three endpoints", "one address"])
     it(`no get or put of a client with ${name} fails`, async () => {
       const balancer = await startBalancer(cluster.nodes);
-      const client = new DynamoClient({ endpoints: name === "one address" ? [balancer.url] : endpoints });
+      const client =
+        name === "one address"
+          ? new DynamoClient({ endpoints: [balancer.url] })
+          : await openClientAt(endpoints[0]!, { endpoints });
       clients.push(client);
       const failures: string[] = [];
       const call = (i: number) =>
@@ -104,7 +108,7 @@ describe("faults: many Node.js clients with default options, and a node that has
           : client.get("plain", `key-${i % 100}`)
         ).catch(({ code }: DynamoError) => failures.push(code));
       const callMany = (length: number) => pLimit(8).map([...Array(length).keys()], call);
-      // This opens connections to every node.
+      // Either client now has its stream to the victim.
       await callMany(100);
       await isolate();
       await callMany(2_000);

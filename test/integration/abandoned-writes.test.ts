@@ -7,6 +7,7 @@ import { ENV } from "../../common/api/deployment.ts";
 import { signalNodes } from "../support/real/node-signals.ts";
 import { request } from "../support/api/raw-http.ts";
 import { encodeCommand } from "../support/api/redis-harness.ts";
+import { openClientAt } from "../support/clients/stream-spy.ts";
 import { eventually } from "../support/until.ts";
 import { expectCode, LocalClusterHarness } from "../support/real/local-cluster-harness.ts";
 
@@ -17,14 +18,17 @@ describe("cluster: a node that was paused", () => {
   const paused = nodes[2]!;
   const endpoints = nodes.map(({ client }) => `http://${client}`);
   const clients: DynamoClient[] = [];
-  const open = (urls: string[]): DynamoClient => {
-    clients.push(new DynamoClient({ endpoints: urls, timeoutMs: 60_000 }));
+  const open = (urls: string[], stream = true): DynamoClient => {
+    clients.push(new DynamoClient({ endpoints: urls, stream, timeoutMs: 60_000 }));
     return clients.at(-1)!;
   };
   const healthy = open(endpoints.slice(0, 2));
-  const [ranges, updates, waiting] = [open(endpoints), open(endpoints), open(endpoints.slice(2))];
-  /** Calls take turns, so one of three goes to the paused node. */
-  const KEYS = ["a", "b", "c"];
+  const waiting = open(endpoints.slice(2));
+  /** Each has one client whose stream leads to the paused node, and one whose plain requests take turns. */
+  let ranges: DynamoClient[];
+  let updates: DynamoClient[];
+  /** Three for each of those clients. */
+  const KEYS = ["a", "b", "c", "d", "e", "f"];
   const BUCKETS = ["plain", "plain.lww", "plain.doc"];
   const closes: Promise<unknown>[] = [];
   const read = async (bucket: string, key: string) =>
@@ -39,7 +43,7 @@ describe("cluster: a node that was paused", () => {
 
   const cases: Record<string, () => Promise<() => Promise<void>>> = {
     "does not run a range delete again after it has returned": async () => {
-      await Promise.all(KEYS.map((key) => ranges.items("mail", key).deleteRange({ all: true })));
+      await Promise.all(KEYS.map((key, i) => ranges[i % 2]!.items("mail", key).deleteRange({ all: true })));
       await Promise.all(KEYS.map((key) => healthy.items("mail", key).put("item", 2)));
       return async () => {
         for (const key of KEYS)
@@ -88,7 +92,9 @@ describe("cluster: a node that was paused", () => {
     },
     "does not apply an update after its 404": async () => {
       const debit = (key: string) =>
-        updates.document("credit.doc", key).increment("credit", -30, { ifExists: true });
+        updates[KEYS.indexOf(key) % 2]!.document("credit.doc", key).increment("credit", -30, {
+          ifExists: true,
+        });
       for (const error of await Promise.all(KEYS.map((key) => debit(key).catch((thrown: unknown) => thrown))))
         expect(error).to.include({ code: "key_not_found" });
       await Promise.all(KEYS.map((key) => healthy.put("credit.doc", key, { credit: 100 })));
@@ -97,15 +103,22 @@ describe("cluster: a node that was paused", () => {
       };
     },
     "does not keep a new client from learning the time and writing": async () => {
-      const client = open(endpoints);
-      await Promise.all(KEYS.map((key) => client.put("new", key, 2)));
-      return async () => void expect(await read("new", "a")).to.equal(2);
+      // A client on streams sends its first eight calls to one endpoint, and the next ones to another.
+      const keys = [...KEYS, ...Array.from({ length: 18 }, (_, i) => String(i))];
+      const fresh = [open(endpoints), open(endpoints, false)];
+      await Promise.all(fresh.flatMap((client) => keys.map((key) => client.put("new.lww", key, 2))));
+      return async () => void expect(await read("new.lww", "a")).to.equal(2);
     },
   };
   let checks: (() => Promise<void>)[];
 
   before(async () => {
     expectCode(await harness.up(), 0);
+    const openPair = async (): Promise<DynamoClient[]> => {
+      clients.push(await openClientAt(endpoints[2]!, { endpoints, timeoutMs: 60_000 }));
+      return [clients.at(-1)!, open(endpoints, false)];
+    };
+    [ranges, updates] = [await openPair(), await openPair()];
     // A client that does not know the time yet would not get as far as sending its write.
     for (const client of clients) await client.put("plain", "first", 1);
     await signalNodes([paused], "SIGSTOP");

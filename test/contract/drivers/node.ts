@@ -96,11 +96,21 @@ async function run(command: Command, { client, cancellation, lastError }: State)
   }
 }
 
-function connect({ endpoints, binding, timeoutMs, routing, caFile, user, password }: Command): DynamoClient {
+function connect({
+  endpoints,
+  binding,
+  timeoutMs,
+  routing,
+  stream,
+  caFile,
+  user,
+  password,
+}: Command): DynamoClient {
   const options = {
     ...(endpoints.length > 0 && { endpoints }),
     ...(timeoutMs !== undefined && { timeoutMs }),
     ...(routing !== undefined && { routing }),
+    ...(stream !== undefined && { stream }),
     ca: caFile === undefined ? undefined : readFileSync(caFile, "utf8"),
     user,
     password,

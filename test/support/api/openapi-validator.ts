@@ -1,5 +1,5 @@
 import { Errors } from "typebox/schema";
-import { SIBLINGS_TYPE } from "../../../common/api/http.ts";
+import { BINARY_SIBLINGS_TYPE, SIBLINGS_TYPE } from "../../../common/api/http.ts";
 
 /** An HTTP response, with the method and target of its request. */
 export interface RecordedResponse {
@@ -50,6 +50,7 @@ export class OpenApiValidator {
     const type = contentType.split(";")[0]!;
     // The document does not list this type, so that generated clients do not ask for it.
     if (type === SIBLINGS_TYPE) return this.validateJson(this.#document.components.schemas["Siblings"], text);
+    if (type === BINARY_SIBLINGS_TYPE) return [];
     const content = documented.content?.[type];
     // Stored values can have any content type.
     if (content === undefined && documented.content?.["*/*"] !== undefined) return [];

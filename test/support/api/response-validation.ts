@@ -1,11 +1,12 @@
 /**
  * Imported by the harnesses of real nodes. Validates every response that a test receives against the OpenAPI
- * documents and fails the test on a mismatch. It covers `fetch` and the Node.js client, which uses undici,
+ * documents and fails the test on a mismatch. It covers `fetch` and the Node.js client, also on streams,
  * but not other processes or raw connections.
  */
 import { subscribe } from "node:diagnostics_channel";
 import { adminDocument } from "../../../common/api/openapi/admin-api.ts";
 import { clientDocument } from "../../../common/api/openapi/client-api.ts";
+import { STREAMED_CHANNEL, type StreamedAttempt } from "../clients/stream-spy.ts";
 import { OpenApiValidator, type RecordedResponse } from "./openapi-validator.ts";
 
 /** The two ports have different paths, except for two that both serve identically. */
@@ -99,4 +100,16 @@ subscribe("undici:request:trailers", (message) => {
     },
     "client",
   );
+});
+
+subscribe(STREAMED_CHANNEL, (message) => {
+  const { request, response } = message as StreamedAttempt;
+  void response
+    .catch(() => undefined)
+    .then((answer) => {
+      if (answer?.headers["x-dynamo-request-id"] === undefined) return;
+      const { status, headers, body } = answer;
+      const [contentType, text] = [String(headers["content-type"] ?? ""), Buffer.from(body).toString()];
+      validate({ method: request.method, target: request.path, status, contentType, text }, "client");
+    });
 });

@@ -109,7 +109,7 @@ export const DRIVERS = {
 } as const;
 
 /** The drivers whose clients use streams by default. */
-export const WITH_STREAMS: readonly string[] = [DRIVERS.Go, DRIVERS.Java];
+export const WITH_STREAMS: readonly string[] = [DRIVERS["Node.js"], DRIVERS.Bun, DRIVERS.Go, DRIVERS.Java];
 
 export class Driver {
   /** What the driver has written to its standard error, which is also passed on. */

@@ -4,6 +4,7 @@ import type { LocalNode } from "../../../cli/local/layout.ts";
 import { DynamoClient } from "../../../client/client.ts";
 import { DynamoError } from "../../../client/errors.ts";
 import { REQUEST_ID_HEADER } from "../../../common/api/http.ts";
+import { STREAMED_CHANNEL, type StreamedAttempt } from "../clients/stream-spy.ts";
 import { mapConcurrently } from "../../../node/redis/commands/command.ts";
 import type { Backup } from "./backup-load.ts";
 import { checkBackedUp, type Violation } from "./checker.ts";
@@ -64,16 +65,19 @@ export class FaultLoad {
   ];
   readonly log = new OperationLog();
   readonly #options: FaultLoadOptions;
-  readonly #clients: DynamoClient[];
+  /** For each side, one on streams, which stays with a node, and one whose plain requests go to all nodes in turn. */
+  readonly #clients: DynamoClient[][];
   #stopping = false;
   #running: Promise<unknown> = Promise.resolve();
 
   constructor(options: FaultLoadOptions) {
     const { retries, timeoutMs = TIMEOUT_MS } = options;
     this.#options = options;
-    this.#clients = options.sides.map(
-      ({ nodes }) =>
-        new DynamoClient({ endpoints: urlsOf(nodes), timeoutMs, ...(!retries && { retries: 0 }) }),
+    this.#clients = options.sides.map(({ nodes }) =>
+      [true, false].map(
+        (stream) =>
+          new DynamoClient({ endpoints: urlsOf(nodes), timeoutMs, stream, ...(!retries && { retries: 0 }) }),
+      ),
     );
   }
 
@@ -83,13 +87,14 @@ export class FaultLoad {
 
   start(): void {
     const { sides, retries } = this.#options;
-    if (retries) subscribe(REQUEST_CHANNEL, this.#countAttempt);
+    if (retries) subscribe(REQUEST_CHANNEL, this.#countPlain);
+    if (retries) subscribe(STREAMED_CHANNEL, this.#countStreamed);
     const sessions = sides.flatMap((side, i) =>
-      this.workloads.flatMap((workload) =>
+      this.workloads.flatMap((workload, w) =>
         Array.from({ length: this.#options.sessions }, (_, n) =>
           this.#work(
             workload,
-            this.createSession(workload, { side: side.name, client: this.#clients[i]!, n }),
+            this.createSession(workload, { side: side.name, client: this.#clients[i]![(w + n) % 2]!, n }),
           ),
         ),
       ),
@@ -116,8 +121,9 @@ export class FaultLoad {
   async stop(): Promise<void> {
     this.#stopping = true;
     await this.#running;
-    unsubscribe(REQUEST_CHANNEL, this.#countAttempt);
-    for (const client of this.#clients) client.close();
+    unsubscribe(REQUEST_CHANNEL, this.#countPlain);
+    unsubscribe(STREAMED_CHANNEL, this.#countStreamed);
+    for (const client of this.#clients.flat()) client.close();
   }
 
   /** Reads every key from all of its owners through these nodes and returns the violations by workload. */
@@ -181,13 +187,20 @@ export class FaultLoad {
     return finalReads;
   }
 
-  readonly #countAttempt = (message: unknown): void => {
+  readonly #countPlain = (message: unknown): void => {
     const { headers } = (message as { request: { headers: string[] } }).request;
+    this.#countAttempt(headers[headers.indexOf(REQUEST_ID_HEADER) + 1]!);
+  };
+
+  readonly #countStreamed = (message: unknown): void =>
+    this.#countAttempt((message as StreamedAttempt).request.headers[REQUEST_ID_HEADER] ?? "");
+
+  #countAttempt(requestId: string): void {
     for (const { history } of this.workloads) {
-      const write = history.write(headers[headers.indexOf(REQUEST_ID_HEADER) + 1]!);
+      const write = history.write(requestId);
       if (write !== undefined) write.attempts += 1;
     }
-  };
+  }
 
   protected createSession(
     workload: Workload,

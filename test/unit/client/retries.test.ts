@@ -171,7 +171,7 @@ describe("DynamoClient: retries", () => {
 
   it("after a timeout, opens a new connection instead of reusing one that may be dead", async () => {
     const server = await serve(({ target }) => (target.includes("/dead?") ? "no_response" : oneValue("1")));
-    const client = connect({ retries: 0 }, server.endpoint);
+    const client = connect({ retries: 0, stream: false }, server.endpoint);
     await Promise.all([client.get("b", "k"), client.get("b", "k")]);
     expect(server.connections).to.equal(2);
     await expectError(client.get("b", "dead", { timeoutMs: 400 }));

@@ -1,0 +1,112 @@
+import { AsyncLocalStorage } from "node:async_hooks";
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
+import { type Context, context, type ContextManager, propagation, ROOT_CONTEXT } from "@opentelemetry/api";
+import { expect } from "chai";
+import { DynamoClient, type DynamoClientOptions } from "../../../client/client.ts";
+import { BINARY_SIBLINGS_TYPE } from "../../../common/api/http.ts";
+import { binarySiblings, oneValue, ScriptedServer, written } from "../../support/clients/scripted-server.ts";
+import { until } from "../../support/until.ts";
+
+/** What test/contract/streams.ts cannot show through a driver. */
+describe("DynamoClient: streams", () => {
+  let server: ScriptedServer;
+  let client: DynamoClient | undefined;
+  const connect = (options: Partial<DynamoClientOptions> = {}): DynamoClient =>
+    (client = new DynamoClient({ endpoints: [server.endpoint], timeoutMs: 60_000, ...options }));
+
+  beforeEach(async () => {
+    server = await ScriptedServer.start(({ method, target }) => {
+      if (target.includes("/stuck?")) return "no_response";
+      if (method !== "GET") return written;
+      const stored = oneValue("bytes");
+      return target.includes("/disguised?")
+        ? { ...stored, headers: { ...stored.headers, "Content-Type": BINARY_SIBLINGS_TYPE } }
+        : binarySiblings(["1"]);
+    });
+  });
+  afterEach(() => {
+    client?.close();
+    return server.stop();
+  });
+
+  it("puts simultaneous calls into one message, and returns values that hold no memory but their own", async () => {
+    const db = connect();
+    await db.get("b", "first");
+    let messages = 0;
+    server.streams.accepted[0]!.webSocket.on("message", () => (messages += 1));
+    const entries = await Promise.all(Array.from({ length: 20 }, (_, i) => db.get("b", `k${i}`)));
+    expect(messages).to.equal(1);
+    for (const { bytes } of entries)
+      expect(bytes!.buffer.byteLength).to.equal(binarySiblings(["1"]).body.length);
+  });
+
+  it("does not mistake a stored value with the type of the binary siblings for them", async () => {
+    expect((await connect().get("b", "disguised")).text()).to.equal("bytes");
+  });
+
+  it("sends the application's headers with the upgrade and each call, and lets no line break into a frame", async () => {
+    let tenant = "a";
+    const db = connect({ headers: () => ({ Authorization: "Bearer shop", "X-Tenant": tenant }) });
+    await db.get("b", "k");
+    tenant = "b";
+    await db.get("b", "k");
+    expect(server.streams.upgrades.map(({ headers }) => headers["x-tenant"])).to.deep.equal(["a"]);
+    expect(server.requests[1]!.headers).to.include({ authorization: "Bearer shop", "x-tenant": "b" });
+    const error = await db
+      .put("b", "k", "v", { ifMatch: '"1"\nx-dynamo-attempt:2' })
+      .catch((thrown: unknown) => thrown);
+    expect(error).to.include({ code: "invalid_argument", maybeApplied: false });
+    expect(server.requests).to.have.length(2);
+  });
+
+  it("fails a call that waits too long for the window, and resets the stream of a write when it is closed", async () => {
+    server.streams.grant(1);
+    const db = connect({ queueTimeoutMs: 50 });
+    await db.put("b", "k", "v");
+    const stuck = db.put("b", "stuck", "v").catch((thrown: unknown) => thrown);
+    await until(() => server.requests.length === 2);
+    const busy = await db.put("b", "k", "v").catch((thrown: unknown) => thrown);
+    expect(busy).to.include({ code: "client_busy", maybeApplied: false });
+    db.close();
+    expect(await stuck).to.include({ code: "aborted", maybeApplied: true });
+    await until(() => server.streams.accepted[0]!.isReset);
+    expect(server.requests).to.have.length(2);
+  });
+
+  it("sends the trace that was active when a call was made, also if it has waited", async () => {
+    const storage = new AsyncLocalStorage<Context>();
+    const TRACE = Symbol("trace");
+    const manager = { active: () => storage.getStore() ?? ROOT_CONTEXT, disable: () => manager };
+    context.setGlobalContextManager(manager as ContextManager);
+    propagation.setGlobalPropagator({
+      inject: (active, carrier, setter) => setter.set(carrier, "traceparent", String(active.getValue(TRACE))),
+      extract: (active) => active,
+      fields: () => ["traceparent"],
+    });
+    try {
+      server.streams.grant(1);
+      const db = connect({ maxConcurrency: 2 });
+      const keys = ["a", "b", "c", "d"];
+      await Promise.all(
+        keys.map((key) => storage.run(ROOT_CONTEXT.setValue(TRACE, key), () => db.get("b", key))),
+      );
+      expect(server.requests.map(({ headers }) => headers["traceparent"])).to.deep.equal(keys);
+    } finally {
+      propagation.disable();
+      context.disable();
+    }
+  });
+
+  it("lets a script end while its stream is open", async () => {
+    const script = `
+      import { DynamoClient } from ${JSON.stringify(new URL("../../../client/client.ts", import.meta.url).href)};
+      await new DynamoClient({ endpoints: [process.argv[1]], timeoutMs: 60_000 }).put("b", "k", "v");
+      const doneMs = performance.now();
+      process.on("exit", () => console.log(performance.now() - doneMs));`;
+    const args = ["--input-type=module", "--eval", script, server.endpoint];
+    const { stdout } = await promisify(execFile)(process.execPath, args);
+    expect(server.requests[0]!.call).to.not.equal(undefined);
+    expect(Number.parseFloat(stdout)).to.be.below(500);
+  });
+});
