@@ -58,7 +58,7 @@ python() { python3 -c 'import ensurepip, pip' 2>/dev/null || debian="$debian pyt
 clients() {
   python
   go_toolchain
-  commands mvn:maven
+  commands mvn:maven nginx:nginx-light
   javac --release 25 --version >/dev/null 2>&1 || conda="$conda openjdk=25"
 }
 
@@ -81,7 +81,7 @@ e2e() {
   faults
   redis_server
   has valkey-server || conda="$conda valkey-server>=9.1"
-  commands curl:curl openssl:openssl zsh:zsh fish:fish nginx:nginx-light haproxy:haproxy
+  commands curl:curl openssl:openssl zsh:zsh fish:fish haproxy:haproxy
   commands jq:jq age:age
   # Unlike Debian's packages apache2 and caddy, these start no service.
   commands apache2:apache2-bin

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
-import type { AddressInfo, Socket } from "node:net";
+import { type AddressInfo, connect, type Socket } from "node:net";
 import os from "node:os";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -19,6 +19,7 @@ import { SingleNode } from "../support/real/single-node.ts";
 import { eventually, until } from "../support/until.ts";
 import { type Command, Driver, DRIVERS, type Reply } from "../support/clients/driver.ts";
 import { describeHotKey } from "./hot-key.ts";
+import { describeNginx } from "./nginx.ts";
 
 /**
  * What the contract's cases cannot show: leases, watches, listings, bindings, TLS and pools. Some tests run only for Go
@@ -35,7 +36,10 @@ const identity = certificate("first");
 type Handler = (request: http.IncomingMessage, response: http.ServerResponse) => void;
 type Call = Omit<Command, "client" | "endpoints">;
 
-/** A driver with a binding, whose address is a proxy that gives each connection to one node, as a Service does. */
+/**
+ * A driver with a binding, whose address is a proxy that gives each connection to one node, as a Service does. While a
+ * test has its own `handle`, the proxy refuses streams, whose requests that could not see.
+ */
 class Application {
   readonly language: string;
   readonly proxy = https.createServer(identity, (request, response) => this.handle(request, response));
@@ -45,6 +49,7 @@ class Application {
   handle: Handler = () => undefined;
   readonly #root = mkdtempSync(path.join(os.tmpdir(), "dynamokv-bindings-"));
   readonly #nodeOf = new WeakMap<Socket, string>();
+  readonly #streams = new Set<Socket>();
   readonly #driver: Driver;
   #clients = 0;
 
@@ -56,6 +61,33 @@ class Application {
     this.proxy.on("secureConnection", (socket) =>
       this.#nodeOf.set(socket, this.backends[this.connections++ % this.backends.length]!),
     );
+    this.proxy.on("upgrade", (request: http.IncomingMessage, socket: Socket) =>
+      this.#tunnel(request, socket),
+    );
+  }
+
+  #tunnel({ url, headers }: http.IncomingMessage, socket: Socket): void {
+    this.#streams.add(socket.on("error", () => undefined));
+    if (this.handle !== this.passOn)
+      return void socket
+        .resume()
+        .end("HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+    const [host, port] = this.#nodeOf.get(socket)!.split(":");
+    const node = connect({ host: host!, port: Number(port), noDelay: true }).on("error", () =>
+      socket.destroy(),
+    );
+    const lines = Object.entries(headers).map(([name, value]) => `${name}: ${String(value)}\r\n`);
+    node.write(`GET ${url} HTTP/1.1\r\n${lines.join("")}\r\n`);
+    socket
+      .once("close", () => node.destroy())
+      .pipe(node)
+      .pipe(socket);
+  }
+
+  closeConnections(): void {
+    this.proxy.closeAllConnections();
+    for (const socket of this.#streams) socket.destroy();
+    this.#streams.clear();
   }
 
   readonly passOn: Handler = (request, response) => {
@@ -84,7 +116,8 @@ class Application {
 
   close(): void {
     this.#driver.close();
-    this.proxy.close().closeAllConnections();
+    this.proxy.close();
+    this.closeConnections();
     rmSync(this.#root, { recursive: true });
   }
 }
@@ -182,7 +215,7 @@ describe("the clients on real nodes, with a binding and TLS", () => {
 
   it("keeps a connection for each parallel call, and survives the close of them all, as when a node stops", () =>
     inGoAndJava(async (app) => {
-      const run = app.connect();
+      const run = app.connect({ stream: false });
       const parallel = 16;
       for (let round = 0; round < 5; round++) {
         // No call ends before all have a connection.
@@ -195,7 +228,7 @@ describe("the clients on real nodes, with a binding and TLS", () => {
         await Promise.all(Array.from({ length: parallel }, (_, i) => ok(run({ call: "get", key: `k${i}` }))));
       }
       expect(app.connections).to.be.below(2 * parallel);
-      app.proxy.closeAllConnections();
+      app.closeConnections();
       await ok(run({ call: "put", key: `${app.language}-restart`, value: "v" }));
     }));
 
@@ -217,7 +250,7 @@ describe("the clients on real nodes, with a binding and TLS", () => {
       app.bind({ "ca.crt": otherCa });
       // A resumed session would need no certificate.
       app.proxy.setTicketKeys(randomBytes(48));
-      app.proxy.closeAllConnections();
+      app.closeConnections();
       expect((await put()).error?.message).to.match(/certificate|PKIX/);
       bindDefaults(app);
       await ok(put());
@@ -536,3 +569,4 @@ describe("the clients on real nodes, with a binding and TLS", () => {
 });
 
 describeHotKey(LANGUAGES);
+describeNginx(LANGUAGES);
