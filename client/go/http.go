@@ -107,6 +107,9 @@ func (c *Client) exchange(ctx context.Context, call *call, e *endpoint, until ti
 			return nil, failed
 		}
 		e.recordAnswer()
+		if call.isStreamed && r.plain != nil {
+			e.streamer.recordPlainAnswer()
+		}
 		if text := r.header("X-Dynamo-Time-Ms"); text != "" {
 			if ms, err := strconv.ParseInt(text, 10, 64); err == nil {
 				c.clock.record(time.UnixMilli(ms), sent)

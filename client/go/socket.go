@@ -32,10 +32,14 @@ type socket struct {
 	input    bytes.Buffer
 }
 
-// openSocket fails with a *refusal if plain requests are worth trying. The context covers only the handshake.
-func openSocket(ctx context.Context, url, caFile string, login login) (*socket, error) {
+// openSocket fails with a *refusal if plain requests are worth trying. The context covers only the handshake, in
+// the course of which it calls onConnect.
+func openSocket(ctx context.Context, url, caFile string, login login, onConnect func()) (*socket, error) {
 	var isConnected atomic.Bool
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { isConnected.Store(true) }})
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) {
+		isConnected.Store(true)
+		onConnect()
+	}})
 	upgrade := &upgrader{transport: newTransport(caFile, 0), login: login}
 	// This also ends a dial that has outlasted the context.
 	defer upgrade.transport.CloseIdleConnections()

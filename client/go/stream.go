@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"net/http"
 	"runtime"
 	"slices"
@@ -20,50 +21,66 @@ const (
 
 var errClosed = errors.New("the stream was closed")
 
-// A stream carries many attempts on one socket. It has one goroutine that opens and reads, and one that writes. All
-// methods need the streamer's mutex, except those two's and the ones in streamer.go.
+// A stream carries many attempts on one socket. It has one goroutine that opens and reads, and one that writes. Its
+// other methods need the streamer's mutex, unless they say that they take it.
 type stream struct {
 	*streamer
-	login       login
 	stopOpening context.CancelFunc
 	wake        chan struct{} // It tells the writer to look for frames, and is closed when the stream ends.
 	idle        *time.Timer
 
-	socket     *socket // It is nil until the upgrade has succeeded.
-	isOpen     bool    // Whether the first window has come.
-	isSilent   bool    // An attempt has timed out, and nothing has come since it was sent.
-	isRetired  bool    // It takes no new attempts, and closes after the last.
-	hasEnded   bool
-	lastCall   uint32
-	lastActive time.Time
-	messages   uint64                      // How many it has received.
-	attempts   map[uint32]*streamedAttempt // Those that have not ended, by their number.
-	unsent     []*streamedAttempt
-	cancels    []byte // The frames that have yet to be sent.
+	socket      *socket // It is nil until the upgrade has succeeded.
+	isConnected bool
+	isOpen      bool // Whether the first window has come.
+	isSilent    bool // An attempt has timed out, and nothing has come since it was sent.
+	isRetired   bool // It takes no new attempts, and closes after the last.
+	hasEnded    bool
+	granted     int // Its latest window.
+	lastCall    uint32
+	lastActive  time.Time
+	owedSince   time.Time                   // When it first sent a request after the last message that it has received, or zero.
+	messages    uint64                      // How many it has received.
+	attempts    map[uint32]*streamedAttempt // Those that have not ended, by their number.
+	unsent      []*streamedAttempt
+	cancels     []byte // The frames that have yet to be sent.
 }
 
 // openStream returns at once. The handshake belongs to no call, so a caller that gives up does not waste it.
-func openStream(s *streamer, login login) *stream {
+func openStream(s *streamer) *stream {
 	ctx, stop := context.WithCancel(context.Background())
-	st := &stream{streamer: s, login: login, stopOpening: stop, wake: make(chan struct{}, 1), attempts: map[uint32]*streamedAttempt{}}
+	st := &stream{streamer: s, stopOpening: stop, wake: make(chan struct{}, 1), attempts: map[uint32]*streamedAttempt{}}
 	st.idle = time.AfterFunc(openTimeout, st.closeIfIdle)
-	go st.run(ctx)
+	go st.run(ctx, s.login)
 	return st
 }
 
-func (st *stream) run(ctx context.Context) {
-	socket, err := openSocket(ctx, st.url, st.caFile, st.login)
+func (st *stream) run(ctx context.Context, login login) {
+	socket, err := openSocket(ctx, st.url, st.caFile, login, st.awaitUpgrade)
 	if err == nil {
 		defer socket.messages.CloseNow()
 		err = st.read(socket)
 	}
 	st.mutex.Lock()
 	defer st.mutex.Unlock()
-	if refused, ok := errors.AsType[*refusal](err); ok && !st.hasEnded {
-		st.refuse(st.login, refused)
+	if refused, ok := errors.AsType[*refusal](err); ok {
+		if st.isNeeded() {
+			st.refuse(refused)
+		}
 		err = errNoStream
 	}
 	st.fail(err)
+}
+
+// awaitUpgrade takes the mutex, and limits how long attempts wait for the stream now that it has a connection.
+func (st *stream) awaitUpgrade() {
+	st.mutex.Lock()
+	defer st.mutex.Unlock()
+	st.isConnected = true
+	time.AfterFunc(upgradePatience, func() {
+		st.mutex.Lock()
+		defer st.mutex.Unlock()
+		st.bypass()
+	})
 }
 
 // read returns when the stream has ended.
@@ -97,12 +114,16 @@ func (st *stream) receive(message []byte) (err error) {
 	st.mutex.Lock()
 	defer st.mutex.Unlock()
 	st.messages++
-	st.isSilent, st.lastActive = false, time.Now()
+	st.isSilent, st.lastActive, st.owedSince = false, time.Now(), time.Time{}
 	for len(message) > 0 && err == nil && !st.hasEnded {
 		var f frame
 		if f, message, err = cutFrame(message); err == nil {
 			err = st.handle(f, woken)
 		}
+	}
+	if st.isOpen && !st.isRetired {
+		st.fallsBack = false
+		st.window.setLimit(st.granted)
 	}
 	return err
 }
@@ -110,8 +131,7 @@ func (st *stream) receive(message []byte) (err error) {
 func (st *stream) handle(f frame, woken *sync.WaitGroup) error {
 	switch a := st.attempts[f.call]; {
 	case f.kind == windowFrame:
-		st.window.setLimit(int(max(1, min(f.call, 1<<30))))
-		st.isOpen = true
+		st.isOpen, st.granted = true, int(max(1, min(f.call, math.MaxInt32)))
 		st.wakeWriter()
 	case f.kind == goAwayFrame:
 		st.wasSentAway.Store(true)
@@ -179,6 +199,9 @@ func (st *stream) takeMessage(message []byte) []byte {
 		message, a.isSent, a.messages = a.request.appendTo(message), true, st.messages
 		taken++
 	}
+	if taken > 0 && st.owedSince.IsZero() {
+		st.owedSince = time.Now()
+	}
 	if st.unsent = slices.Delete(st.unsent, 0, taken); len(st.unsent)+len(st.cancels) > 0 {
 		st.wakeWriter()
 	}
@@ -217,6 +240,11 @@ func (st *stream) finish(a *streamedAttempt, r *response, err error) {
 	if st.isRetired && len(st.attempts) == 0 {
 		st.fail(errClosed)
 	}
+}
+
+// isNeeded reports whether new attempts depend on this stream, because no other one works.
+func (st *stream) isNeeded() bool {
+	return !st.isRetired && !slices.ContainsFunc(st.streams, func(other *stream) bool { return other.isOpen && !other.isSilent })
 }
 
 func (st *stream) markSilent() {

@@ -3,6 +3,7 @@ package dynamokv
 // This file implements the section "Streams" of docs/reference/client-contract.md, as far as an attempt sees it.
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -22,6 +23,10 @@ const (
 	// How long an endpoint gets plain requests after it has refused a stream, and after it has failed to open one.
 	refusalMemory = time.Minute
 	failureMemory = time.Second
+	// A proxy may never answer an upgrade. After this long, attempts do not wait for it.
+	upgradePatience = time.Second
+	// A stream that has owed a message for this long is silent, even if its callers cancel before any timeout.
+	maxSilence = time.Second
 	// How long a write that has timed out, or was canceled, waits for the node to confirm that it will not start.
 	timeoutGrace = 250 * time.Millisecond
 	cancelGrace  = 50 * time.Millisecond
@@ -41,8 +46,9 @@ type streamer struct {
 
 	mutex        sync.Mutex // It guards the streams and their attempts too.
 	streams      []*stream  // Those that take new attempts, oldest first.
-	refusedLogin login
-	refusedUntil time.Time
+	login        login      // That of the streams.
+	fallsBack    bool       // Attempts are plain requests until a stream has opened.
+	refusedUntil time.Time  // No upgrade is tried before this.
 }
 
 // A burst has the callers that the latest message has woken, on any stream of a client, until they have run. Most of
@@ -93,23 +99,25 @@ func (s *streamer) roundTrip(ctx context.Context, call *call, target string, log
 	return a.response, a.isSent, a.err
 }
 
-// start queues the attempt on a stream, which may still be opening. It returns nil while streams are refused.
+// start queues the attempt on a stream, which may still be opening. It returns nil if it must be a plain request.
 func (s *streamer) start(a *streamedAttempt, login login) *stream {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
-	if len(s.streams) > 0 && s.streams[0].login != login {
+	if login != s.login {
 		s.retireAll()
+		s.login, s.fallsBack = login, false
+		s.window.setLimit(cmp.Or(s.window.currentLimit(), initialWindow))
+	}
+	if s.fallsBack {
+		if len(s.streams) == 0 && time.Now().After(s.refusedUntil) {
+			s.streams = append(s.streams, openStream(s))
+		}
+		return nil
 	}
 	i := slices.IndexFunc(s.streams, func(st *stream) bool { return !st.isSilent })
 	if i < 0 {
-		if login == s.refusedLogin && time.Now().Before(s.refusedUntil) {
-			return nil
-		}
-		if s.window.currentLimit() == 0 {
-			s.window.setLimit(initialWindow)
-		}
 		if len(s.streams) < maxSilentStreams {
-			s.streams = append(s.streams, openStream(s, login))
+			s.streams = append(s.streams, openStream(s))
 		}
 		i = len(s.streams) - 1
 	}
@@ -117,7 +125,7 @@ func (s *streamer) start(a *streamedAttempt, login login) *stream {
 	return s.streams[i]
 }
 
-// abandon implements rules 27 and 28. It ends the attempt, unless that is a write which the node could still start.
+// abandon takes the mutex, and ends the attempt, unless that is a write which the node could still start (rules 27, 28).
 func (st *stream) abandon(a *streamedAttempt, isWrite bool, reason error) {
 	st.mutex.Lock()
 	defer st.mutex.Unlock()
@@ -125,7 +133,7 @@ func (st *stream) abandon(a *streamedAttempt, isWrite bool, reason error) {
 		return
 	}
 	isSilent := reason == context.DeadlineExceeded && st.messages == a.messages
-	if isSilent {
+	if isSilent || (!st.owedSince.IsZero() && time.Since(st.owedSince) > maxSilence) {
 		st.markSilent()
 	}
 	if a.isSent {
@@ -139,9 +147,12 @@ func (st *stream) abandon(a *streamedAttempt, isWrite bool, reason error) {
 	case isSilent:
 		st.fail(errCutOff)
 	}
+	if isSilent && st.isConnected {
+		st.bypass()
+	}
 }
 
-// awaitStop returns when an abandoned attempt has ended, and resets the stream if that takes too long.
+// awaitStop returns when an abandoned attempt has ended. If that takes too long, it takes the mutex and resets the stream.
 func (st *stream) awaitStop(ctx context.Context, a *streamedAttempt, deadline time.Time) {
 	grace, cancel := context.WithTimeout(context.Background(), min(timeoutGrace, time.Until(deadline)/2))
 	defer cancel()
@@ -157,14 +168,35 @@ func (st *stream) awaitStop(ctx context.Context, a *streamedAttempt, deadline ti
 	}
 }
 
+// bypass sends attempts as plain requests if the stream has not opened, until it does (rule 23). It needs the mutex.
+func (st *stream) bypass() {
+	if st.isOpen || st.hasEnded {
+		return
+	}
+	st.fallsBack = st.fallsBack || st.isNeeded()
+	st.unsent = nil
+	for _, a := range st.attempts {
+		st.finish(a, nil, errNoStream)
+	}
+}
+
 // refuse implements rule 23. It needs the mutex.
-func (s *streamer) refuse(login login, r *refusal) {
+func (s *streamer) refuse(r *refusal) {
 	memory := refusalMemory
 	if r.status == 0 || r.status >= 500 {
 		memory = failureMemory
 	}
-	s.refusedLogin, s.refusedUntil = login, time.Now().Add(memory)
+	s.fallsBack, s.refusedUntil = true, time.Now().Add(memory)
 	s.window.setLimit(0)
+}
+
+// recordPlainAnswer lifts the window, because an endpoint that answers only plain requests will grant none.
+func (s *streamer) recordPlainAnswer() {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if s.fallsBack {
+		s.window.setLimit(0)
+	}
 }
 
 // close closes each stream after its last response.
