@@ -180,7 +180,9 @@ export function describeStreams(commandLine: string): void {
         await scene.ok("put", "fits", { value: "x".repeat(MAX_FRAME_BODY_BYTES) });
         await scene.ok("put", "long", { value: "x".repeat(MAX_FRAME_BODY_BYTES + 1) });
         const { requests, streams } = scene.server;
-        expect(requests.filter(({ call }) => call === undefined).map(keyOf)).to.deep.equal(["long"]);
+        expect(requests.filter(({ call }) => call === undefined).map((each) => keyOf(each))).to.deep.equal([
+          "long",
+        ]);
         expect(streams.upgrades).to.have.length(1);
         await scene.run("close");
         await until("the stream is closed", () => streams.accepted[0]!.isEnded);

@@ -130,7 +130,7 @@ export class ScriptedStream {
     if (!/^[A-Z]+ \/v1\/\S+$/.test(first) || /[?&]wait_ms=/.test(first)) return `the request ${first}`;
     const isBad = (line: string): boolean =>
       !/^[^A-Z: ]+:(?! )/.test(line) || FORBIDDEN_HEADERS.includes(line.split(":")[0]!);
-    return headers.filter(isBad).map((line) => `the header ${line.split(":")[0]}`)[0];
+    return headers.filter((line) => isBad(line)).map((line) => `the header ${line.split(":")[0]}`)[0];
   }
 }
 
