@@ -60,7 +60,7 @@ describe("the client under stress", function () {
       const [endpoint] = endpoints as [string];
       const client = new DynamoClient({ endpoints: [endpoint], stream });
       try {
-        await client.putBlind("carts", "eve", "milk");
+        await client.put("carts", "eve", "milk");
         const ports = (): number[] => localPortsTo(Number(new URL(endpoint).port));
         // The client opens a few connections at a time, and reuses those that become free meanwhile.
         await eventually(async () => {
