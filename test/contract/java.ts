@@ -123,8 +123,8 @@ describe("the Java client in an application", function () {
       const head = `200\ncontent-type:${BINARY_SIBLINGS_TYPE}`;
       const { body } = binarySiblings([]);
       let [calls, messages] = [0, 0];
-      await runScripted("StreamTest inStep", ({ call }) => {
-        const { stream } = call!;
+      await runScripted("StreamTest inStep", (request) => {
+        const { stream } = request.call!;
         if (calls++ === 0) stream.webSocket.on("message", () => messages++);
         if (calls % 16 > 0) return "no_response";
         stream.send(...stream.open.keys().map((call) => ({ type: FrameType.response, call, head, body })));
@@ -140,7 +140,8 @@ describe("the Java client in an application", function () {
         const { stream } = call!;
         const isPart = target.includes("parts");
         // The third request is the second attempt for the message, on a new stream.
-        for (let i = 0; i < 5_000 && count <= 2 && !call!.isCanceled && !stream.isEnded; i++) {
+        if (count > 2) return binarySiblings([]);
+        for (let i = 0; i < 5_000 && !call!.isCanceled && !stream.isEnded; i++) {
           if (isPart) call!.sendPart(part);
           else stream.webSocket.send(part, { fin: false });
           await setImmediate();
