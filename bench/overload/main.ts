@@ -18,7 +18,7 @@ import {
 } from "../system.ts";
 import { overloadChart } from "./chart.ts";
 import { describeProgress, isFlood, overloadReport, type OverloadResults, type Run } from "./report.ts";
-import { type Bench, runScenario, warmUp } from "./run.ts";
+import { type Bench, runScenario, storeKeys, warmUp } from "./run.ts";
 import { SCENARIOS } from "./scenarios.ts";
 
 /** `make bench-overload`: measures how a cluster behaves when it receives more requests than it can serve. */
@@ -95,6 +95,7 @@ async function main(options: Options): Promise<void> {
       pinNodes(system!.pids);
       const plain = { ...settings, system: system!, interrupted };
       const bench = (await prepare?.(system!, plain)) ?? plain;
+      await storeKeys(bench);
       for (const name of names) {
         console.error(`warming up ${system!.name} for ${name}`);
         await warmUp(SCENARIOS[name]!, bench);

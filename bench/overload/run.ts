@@ -45,13 +45,19 @@ const IMPORTED_KEYS = 20_000;
 const targetOf = ({ target }: Scenario, { system, own, checkout }: Bench): Target =>
   typeof target === "function" ? target(own!.cluster, checkout) : system;
 
-/** Stores the keys, and lets the nodes compile the code that a scenario needs. */
+/** Call it once for a system, because a second put of a key would become a sibling. */
+export async function storeKeys({ system, interrupted }: Bench): Promise<void> {
+  await runGenerator(system, { ...DEFAULT_LOAD, mode: "fill" }, interrupted);
+}
+
+/** Lets the nodes compile the code that a scenario needs. */
 export async function warmUp(scenario: Scenario, bench: Bench): Promise<void> {
-  const { system, own, checkout, interrupted } = bench;
+  const { own, checkout, interrupted } = bench;
   const all = targetOf(scenario, bench);
   const target = { ...all, endpoints: all.endpoints.slice(0, 3) };
-  const isRedis = /^rediss?:/.test(target.endpoints[0]!);
-  await runGenerator(isRedis ? target : system, { ...DEFAULT_LOAD, mode: "fill" }, interrupted);
+  // The Redis port has keys of its own, which a put replaces.
+  if (/^rediss?:/.test(target.endpoints[0]!))
+    await runGenerator(target, { ...DEFAULT_LOAD, mode: "fill" }, interrupted);
   const load =
     scenario.capacity === "get"
       ? ({ mode: "get", requests: 30_000 } as const)
