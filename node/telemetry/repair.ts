@@ -1,6 +1,6 @@
 import type { Registry } from "prom-client";
 import { pluralize } from "../../common/log.ts";
-import { counterFactory, histogram } from "../../common/metrics.ts";
+import { counterFactory, Histogram } from "../../common/metrics.ts";
 import { nodeName } from "../core/node-id.ts";
 import type {
   AntiEntropyEvent,
@@ -150,7 +150,7 @@ export function antiEntropyMetrics(registry: Registry) {
       "anti-entropy exchanges initiated by this node",
       "result",
     ),
-    durations: histogram(registry, {
+    durations: new Histogram(registry, {
       name: "dynamokv_anti_entropy_exchange_duration_seconds",
       help: "duration of an exchange from its first request, including a one-second pause",
     }),
@@ -304,7 +304,7 @@ export function handoffMetrics(registry: Registry) {
       "hints for former members that were sent to the current owners",
       "result",
     ),
-    batches: histogram(registry, {
+    batches: new Histogram(registry, {
       name: "dynamokv_handoff_batch_duration_seconds",
       help: "time to read, send and delete a batch of up to 128 hints",
     }),

@@ -1,6 +1,6 @@
 import type { Registry } from "prom-client";
 import { pluralize, type Log, type LogLevel } from "../../common/log.ts";
-import { counterFactory, histogram } from "../../common/metrics.ts";
+import { counterFactory, Histogram, requestCounter } from "../../common/metrics.ts";
 import { nodeName } from "../core/node-id.ts";
 import type { AclEvent, RequestEvent } from "../core/ports/events.ts";
 import { SHED_MESSAGES } from "../core/requests/admission.ts";
@@ -13,36 +13,36 @@ import type { EventTable } from "./event-table.ts";
 
 export const requestEvents: EventTable<RequestEvent, ReturnType<typeof requestMetrics>> = {
   put_finished: {
-    count: ({ requests, durations }, { result, durationMs }) => {
-      requests.inc({ operation: "put", result });
-      durations.observe({ operation: "put" }, durationMs / 1_000);
+    count: ({ countRequest, durations }, { result, durationMs }) => {
+      countRequest("put", result);
+      durations.observe(durationMs / 1_000, "put");
     },
   },
   get_finished: {
-    count: ({ requests, durations, siblings }, { result, durationMs, siblings: siblingCount }) => {
-      requests.inc({ operation: "get", result });
-      durations.observe({ operation: "get" }, durationMs / 1_000);
+    count: ({ countRequest, durations, siblings }, { result, durationMs, siblings: siblingCount }) => {
+      countRequest("get", result);
+      durations.observe(durationMs / 1_000, "get");
       if (result === "ok") siblings.observe(siblingCount);
     },
   },
   scan_page_finished: {
-    count: ({ requests, durations, scannedRecords }, { result, durationMs, records }) => {
-      requests.inc({ operation: "scan", result });
-      durations.observe({ operation: "scan" }, durationMs / 1_000);
+    count: ({ countRequest, durations, scannedRecords }, { result, durationMs, records }) => {
+      countRequest("scan", result);
+      durations.observe(durationMs / 1_000, "scan");
       scannedRecords.inc({ result: "returned" }, records);
     },
   },
   range_read_finished: {
-    count: ({ requests, durations, scannedRecords }, { result, durationMs, records }) => {
-      requests.inc({ operation: "range", result });
-      durations.observe({ operation: "range" }, durationMs / 1_000);
+    count: ({ countRequest, durations, scannedRecords }, { result, durationMs, records }) => {
+      countRequest("range", result);
+      durations.observe(durationMs / 1_000, "range");
       scannedRecords.inc({ result: "returned" }, records);
     },
   },
   changes_page_finished: {
-    count: ({ requests, durations, scannedRecords }, { result, durationMs, records }) => {
-      requests.inc({ operation: "changes", result });
-      durations.observe({ operation: "changes" }, durationMs / 1_000);
+    count: ({ countRequest, durations, scannedRecords }, { result, durationMs, records }) => {
+      countRequest("changes", result);
+      durations.observe(durationMs / 1_000, "changes");
       scannedRecords.inc({ result: "returned" }, records);
     },
   },
@@ -115,18 +115,19 @@ const SCANNED_RECORDS_HELP =
 export function requestMetrics(registry: Registry) {
   const counter = counterFactory(registry);
   return {
-    requests: counter(
+    countRequest: requestCounter(
+      registry,
       "dynamokv_coordinator_requests_total",
       "requests by result (ok or the error code); deletes, updates and renewals count as put, pages as scan, range or changes",
       "operation",
       "result",
     ),
-    durations: histogram(registry, {
+    durations: new Histogram(registry, {
       name: "dynamokv_coordinator_request_duration_seconds",
       help: "request latency in the coordinator, excluding HTTP",
       label: { name: "operation", values: ["put", "get", "scan", "range", "changes"] },
     }),
-    siblings: histogram(registry, {
+    siblings: new Histogram(registry, {
       name: "dynamokv_coordinator_get_siblings",
       help: "siblings returned per get",
       buckets: [0, 1, 2, 5, 10, 50],
@@ -184,13 +185,14 @@ export function requestMetrics(registry: Registry) {
 /** Counts the events of the HTTP servers, and logs those that need attention. */
 export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info"): HttpObserver {
   const counter = counterFactory(registry);
-  const responses = counter(
+  const countResponse = requestCounter(
+    registry,
     "dynamokv_http_requests_total",
     "key-value requests completed",
     "method",
     "status",
   );
-  const durations = histogram(registry, {
+  const durations = new Histogram(registry, {
     name: "dynamokv_http_request_duration_seconds",
     help: "time from the end of the request headers to the response, including reading the body",
     label: { name: "method", values: METHODS },
@@ -206,7 +208,7 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
     "code",
   );
   // `rate()` misses the first increase of a series that did not exist before, and with it a short burst of errors.
-  for (const method of METHODS) for (const status of [500, 503]) responses.inc({ method, status }, 0);
+  for (const method of METHODS) for (const status of [500, 503]) countResponse(method, status, 0);
   for (const reason of Object.keys(SHED_MESSAGES)) shed.inc({ reason }, 0);
   for (const code of ["unauthenticated", "forbidden"]) denied.inc({ code }, 0);
   const connections = counter(
@@ -222,8 +224,8 @@ export function httpEvents(registry: Registry, log: Log, level: LogLevel = "info
   return {
     responded: (method, status, durationMs, requestId) => {
       const label = METHODS.includes(method) ? method : "other";
-      responses.inc({ method: label, status });
-      if (durationMs !== undefined) durations.observe({ method: label }, durationMs / 1_000);
+      countResponse(label, status);
+      if (durationMs !== undefined) durations.observe(durationMs / 1_000, label);
       // Avoid formatting a line for every request unless it will be logged.
       if (level !== "debug" || !requestId) return;
       const summary = status === 0 ? "was aborted" : `returned ${status}`;
@@ -269,13 +271,14 @@ export function redisEvents(
   unsupportedCommands: UnsupportedCommands,
 ): RedisObserver {
   const counter = counterFactory(registry);
-  const commands = counter(
+  const countCommand = requestCounter(
+    registry,
     "dynamokv_redis_commands_total",
     "Redis commands by result (ok or the error code)",
     "command",
     "result",
   );
-  const durations = histogram(registry, {
+  const durations = new Histogram(registry, {
     name: "dynamokv_redis_command_duration_seconds",
     help: "time from receiving a complete command to its reply",
     label: { name: "group", values: GROUPS },
@@ -287,8 +290,8 @@ export function redisEvents(
   );
   return {
     replied: (command, result, durationMs, group) => {
-      commands.inc({ command, result });
-      durations.observe({ group }, durationMs / 1_000);
+      countCommand(command, result);
+      durations.observe(durationMs / 1_000, group);
     },
     unsupportedCommand: (command, reason, { userName, library }) => {
       // Only the log names the user, because the status can be read without credentials.

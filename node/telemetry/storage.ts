@@ -1,6 +1,6 @@
 import type { Registry } from "prom-client";
 import { pluralize } from "../../common/log.ts";
-import { counterFactory, histogram } from "../../common/metrics.ts";
+import { counterFactory, Histogram } from "../../common/metrics.ts";
 import { nodeName } from "../core/node-id.ts";
 import type { LossReason, StorageEvent } from "../core/ports/events.ts";
 import type { EventTable } from "./event-table.ts";
@@ -154,11 +154,11 @@ export const storageEvents: EventTable<StorageEvent, ReturnType<typeof storageMe
 export function storageMetrics(registry: Registry) {
   const counter = counterFactory(registry);
   return {
-    commits: histogram(registry, {
+    commits: new Histogram(registry, {
       name: "dynamokv_storage_commit_duration_seconds",
       help: "duration of a transaction including its fsync; a lower bound on put latency",
     }),
-    batchWrites: histogram(registry, {
+    batchWrites: new Histogram(registry, {
       name: "dynamokv_storage_batch_writes",
       help: "writes per transaction",
       buckets: [1, 2, 4, 8, 16, 32, 64, 128, 256],

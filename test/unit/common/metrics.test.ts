@@ -1,7 +1,37 @@
 import { expect } from "chai";
-import { Gauge, Registry } from "prom-client";
-import { ScrapeTimeMetrics, cachedMetrics } from "../../../common/metrics.ts";
+import { Counter, Gauge, Histogram as LibraryHistogram, Registry } from "prom-client";
+import { ScrapeTimeMetrics, cachedMetrics, Histogram, requestCounter } from "../../../common/metrics.ts";
 import { FakeClock } from "../fake-clock.ts";
+
+describe("the metrics of requests", () => {
+  it("render exactly as the library's own do, at every scrape", async () => {
+    const [ours, theirs] = [new Registry(), new Registry()];
+    const options = { name: "a_seconds", help: "A histogram.", buckets: [1, 2] };
+    const histogram = new Histogram(ours, { ...options, label: { name: "op", values: ["get", "put"] } });
+    const count = requestCounter(ours, "b_total", "A counter.", "op", "status");
+    const theirHistogram = new LibraryHistogram({ ...options, labelNames: ["op"], registers: [theirs] });
+    for (const op of ["get", "put"]) theirHistogram.zero({ op });
+    const labelNames = ["op", "status"];
+    const theirCounter = new Counter({
+      name: "b_total",
+      help: "A counter.",
+      labelNames,
+      registers: [theirs],
+    });
+    for (const [sample, status] of [
+      [0, 200],
+      [1, 503],
+      [1.5, 200],
+      [9, 200],
+    ] as const) {
+      histogram.observe(sample, "get");
+      theirHistogram.observe({ op: "get" }, sample);
+      count("get", status);
+      theirCounter.inc({ op: "get", status });
+      expect(await ours.metrics()).to.equal(await theirs.metrics());
+    }
+  });
+});
 
 describe("scrape-time metrics", () => {
   const clock = new FakeClock();

@@ -1,6 +1,6 @@
 import { expect } from "chai";
 import { Gauge, Registry } from "prom-client";
-import { counterFactory, histogram } from "../../../../common/metrics.ts";
+import { counterFactory, Histogram } from "../../../../common/metrics.ts";
 import { History } from "../../../../node/telemetry/history.ts";
 
 const TIMERS = { after: () => () => undefined, soon: () => undefined };
@@ -12,7 +12,7 @@ describe("History", () => {
   it("records the rates of each step, and latency quantiles as Prometheus computes them", async () => {
     const registry = new Registry();
     const responses = counterFactory(registry)("dynamokv_http_requests_total", "h", "method", "status");
-    const durations = histogram(registry, {
+    const durations = new Histogram(registry, {
       name: "dynamokv_http_request_duration_seconds",
       help: "h",
       buckets: [0.01, 0.02],
@@ -25,7 +25,7 @@ describe("History", () => {
     expect(history.read().timestampsMs).to.deep.equal([]);
     for (let i = 0; i < 100; i++) {
       responses.inc({ method: "GET", status: i === 0 ? 503 : 200 });
-      durations.observe({ method: i % 2 === 0 ? "GET" : "PUT" }, i < 50 ? 0.005 : 0.015);
+      durations.observe(i < 50 ? 0.005 : 0.015, i % 2 === 0 ? "GET" : "PUT");
     }
     monotonicMs += 10_000;
     await history.step();
