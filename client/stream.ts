@@ -26,6 +26,8 @@ import {
 const IDLE_MS = 50_000;
 /** How long a write that the application has canceled waits for the node's confirmation. */
 const ABORTED_WAIT_MS = 50;
+/** A canceled call leaves a stream that has owed a message for this long, because short deadlines preempt every timeout. */
+const SILENT_MS = 1_000;
 const CLOSE_TIMEOUT_MS = 250;
 /** A proxy that passes an upgrade on, but not the node's answer, never responds. */
 const UPGRADE_WAIT_MS = 1_000;
@@ -78,6 +80,8 @@ export class Stream {
   #outbox: Frame[] = [];
   #lastNumber = 0;
   #messages = 0;
+  /** When the client first sent anything after the latest message, or Infinity if it has not. */
+  #owedSinceMs = performance.now();
   #isOpen = false;
   #isRetired = false;
   #isEnded = false;
@@ -193,12 +197,14 @@ export class Stream {
       return exchange !== undefined;
     });
     this.#outbox = [];
+    if (frames.length > 0) this.#owedSinceMs = Math.min(this.#owedSinceMs, performance.now());
     for (const message of encodeMessages(frames)) this.#webSocket!.send(message);
   }
 
   #receive(frames: readonly Frame[] | undefined): void {
     if (frames === undefined) return this.#failAsInvalid("a malformed message");
     this.#messages += 1;
+    this.#owedSinceMs = Infinity;
     this.#options.onMessage();
     for (const frame of frames) {
       if (this.#isEnded) return;
@@ -255,7 +261,8 @@ export class Stream {
       this.#reject(exchange, error);
       return this.#giveUpWaiting();
     }
-    if (isSilent) this.#isRetired = true;
+    const isOverdue = cause === "aborted" && performance.now() - this.#owedSinceMs >= SILENT_MS;
+    if (isSilent || isOverdue) this.#isRetired = true;
     if (isSent && exchange.canceled === undefined) this.#cancel(exchange);
     if (!isSent || request.method === "GET" || request.method === "HEAD")
       return this.#reject(exchange, error);

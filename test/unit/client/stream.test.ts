@@ -74,6 +74,15 @@ describe("DynamoClient: streams", () => {
     expect(server.requests).to.have.length(2);
   });
 
+  it("leaves a dead stream although the application cancels every read before its timeout", async () => {
+    const db = connect();
+    await db.get("b", "k");
+    server.streams.accepted[0]!.webSocket.pause();
+    const get = () => db.get("b", "k", { signal: AbortSignal.timeout(300) }).catch(() => false as const);
+    await until("a read succeeds", get, { timeoutMs: 10_000 });
+    expect(server.streams.accepted).to.have.length(2);
+  });
+
   it("sends the trace that was active when a call was made, also if it has waited", async () => {
     const storage = new AsyncLocalStorage<Context>();
     const TRACE = Symbol("trace");
