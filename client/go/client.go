@@ -69,6 +69,7 @@ type Client struct {
 	caFile   string
 	streams  bool // Whether it uses them.
 	burst    burst
+	pace     pace
 	binding  string
 	login    atomic.Pointer[login] // Unlike a plain field, fmt does not show what it points to.
 	lanes    [laneCount]*lane

@@ -109,6 +109,8 @@ func (c *Client) exchange(ctx context.Context, call *call, e *endpoint, until ti
 		e.recordAnswer()
 		if call.isStreamed && r.plain != nil {
 			e.streamer.recordPlainAnswer()
+		} else if r.plain == nil && r.status < 500 {
+			c.pace.record(sent)
 		}
 		if text := r.header("X-Dynamo-Time-Ms"); text != "" {
 			if ms, err := strconv.ParseInt(text, 10, 64); err == nil {

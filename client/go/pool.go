@@ -27,7 +27,8 @@ var epoch = time.Now()
 
 // newEndpoint leaves the transports to its caller.
 func (c *Client) newEndpoint(url string) *endpoint {
-	return &endpoint{url: url, streamer: &streamer{url: url, caFile: c.caFile, window: newQueue(initialWindow), burst: &c.burst}}
+	s := &streamer{url: url, caFile: c.caFile, window: newQueue(initialWindow), burst: &c.burst, pace: &c.pace}
+	return &endpoint{url: url, streamer: s}
 }
 
 func (e *endpoint) recordAnswer() { e.answered.Store(int64(time.Since(epoch))) }

@@ -74,13 +74,15 @@ type waiter struct {
 	place            *list.Element // It is nil once the call has its turn.
 	turn             chan struct{} // It is closed then.
 	independentPlace *list.Element // It is nil if the call may not overtake.
+	key              string        // Its bucket and key, if it has one.
 	writtenKey       string        // The bucket and the key that it writes or renews, or else empty.
 	since            time.Time
 	waited           time.Duration // Before it came to this queue.
 	deadline         time.Time     // That of its context, or zero.
 	isStale          bool          // Whether its turn has come without a slot.
 	isExcused        bool
-	turns            uint // How many the queue had given when the call arrived. Calls that were queued at once share it.
+	turns            uint // How many the queue had given when the call arrived, or once it has its turn, by then.
+	earlierTurn      uint // Its turn in the queue before this one, or 0.
 }
 
 // enter waits for the call's turn. Unless it fails, the call must leave. If there is an expiry, which may move to a later
@@ -105,7 +107,7 @@ func (q *queue) enter(ctx context.Context, call *call, expiry func() time.Time) 
 			if w.isStale {
 				return busy(errStale, "the call was not sent, because it had waited for others until %v", errStale)
 			}
-			if !w.isExcused {
+			if call.turn = w.turns; !w.isExcused {
 				call.waited += time.Since(w.since)
 			}
 			return nil
@@ -141,11 +143,12 @@ func (q *queue) add(ctx context.Context, call *call) *waiter {
 		q.running++
 		return nil
 	}
-	w := &waiter{turn: make(chan struct{}), since: time.Now(), waited: call.waited, turns: q.turns}
+	w := &waiter{turn: make(chan struct{}), since: time.Now(), waited: call.waited, turns: q.turns, earlierTurn: call.turn}
 	w.deadline, _ = ctx.Deadline()
 	// A call without a key, such as a listing, can read any key, so it never overtakes.
 	if names := pathOfKey.FindStringSubmatch(call.path); names != nil {
 		key := names[1] + "/" + names[2]
+		w.key = key
 		if q.writes[key] == 0 && w.deadline.IsZero() {
 			w.independentPlace = q.independent.PushBack(w)
 		}
@@ -155,8 +158,25 @@ func (q *queue) add(ctx context.Context, call *call) *waiter {
 		}
 	}
 	w.place = q.waiting.PushBack(w)
+	q.restoreOrder(w)
 	q.admit()
 	return w
+}
+
+// restoreOrder needs the mutex. Calls that have left one queue together run in any order, so a new waiter may belong
+// before others. Those for a key that it writes must then not overtake it.
+func (q *queue) restoreOrder(w *waiter) {
+	for before := w.place.Prev(); w.earlierTurn > 0 && before != nil; before = w.place.Prev() {
+		other := before.Value.(*waiter)
+		if other.earlierTurn < w.earlierTurn {
+			return
+		}
+		if other.key == w.writtenKey && other.independentPlace != nil {
+			q.independent.Remove(other.independentPlace)
+			other.independentPlace = nil
+		}
+		q.waiting.MoveBefore(w.place, before)
+	}
 }
 
 func (q *queue) giveUp(w *waiter) {
@@ -226,6 +246,7 @@ func (q *queue) admit() {
 			q.turns++
 		}
 		q.remove(w)
+		w.turns = q.turns
 		close(w.turn)
 	}
 }

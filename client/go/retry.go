@@ -48,6 +48,7 @@ type call struct {
 	deadline     time.Time     // That of the timeout or the context, whichever is earlier.
 	waited       time.Duration // Its time in queues so far.
 	attempt      int
+	turn         uint // Its turn in the lane's queue, until it has entered a window. It is 0 if it did not wait.
 	firstSent    time.Time
 	maybeApplied bool
 	clusterID    string    // Is empty unless the present attempt is routed.
@@ -144,7 +145,7 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 		}
 		isFree := !counts || err.isUnavailable() || (wasSuspect && !err.isOverload() && c.pool.hasHealthy(tried))
 		if err.Retriable && !isRefused && !isAbandoned && hasRetries &&
-			time.Until(call.deadline)-pause > margin && (isFree || lane.takeToken()) {
+			time.Until(call.deadline)-pause > max(margin, c.timeNeeded(call)) && (isFree || lane.takeToken()) {
 			if err.isNodeError() && !err.isUnavailable() {
 				failing = append(failing, e)
 				if !isFree {
@@ -180,10 +181,10 @@ func within(ctx context.Context, t time.Time) time.Time {
 // attempt waits for the endpoint's window, stamps a write that no node can have executed yet (rule 3), and sends the
 // call once.
 func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, isLast bool) (*response, *Error) {
-	until := write.attemptEnd(time.Now(), isLast)
+	until := c.attemptEnd(write, time.Now(), isLast)
 	if write.isStreamed {
 		var err *Error
-		if until, err = e.enterWindow(ctx, write, isLast); err != nil {
+		if until, err = c.enterWindow(ctx, write, e, isLast); err != nil {
 			return nil, err
 		}
 		defer e.streamer.window.leave()
@@ -193,7 +194,7 @@ func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, isLast b
 			ask := &call{method: http.MethodGet, path: "/v1/time", accepts: isOK, lane: write.lane, clusterID: write.clusterID,
 				isStreamed: write.isStreamed}
 			_, err := c.exchange(ctx, ask, e, until)
-			until = write.attemptEnd(time.Now(), isLast)
+			until = c.attemptEnd(write, time.Now(), isLast)
 			// A retriable error would have hit the write too. After any other, such as a proxy's refusal, it goes ahead.
 			if err != nil && err.Retriable {
 				return nil, err
@@ -206,31 +207,40 @@ func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, isLast b
 	return c.exchange(ctx, write, e, until)
 }
 
-// attemptEnd returns when an attempt that begins at start is given up (rules 5 and 27).
-func (c *call) attemptEnd(start time.Time, isLast bool) time.Time {
-	left := max(c.deadline.Sub(start), time.Millisecond)
-	share := left
-	if !isLast {
-		share = max(min(left, minAttempt), min(left*3/4, shortAttempt), left/2)
+// attemptEnd returns when an attempt that begins at start is given up (rules 5, 27 and 29).
+func (c *Client) attemptEnd(call *call, start time.Time, isLast bool) time.Time {
+	left := max(call.deadline.Sub(start), time.Millisecond)
+	share := max(min(left, minAttempt), min(left*3/4, shortAttempt), left/2)
+	if isLast || left-share < c.timeNeeded(call) {
+		share = left
 	}
-	if c.isStreamed {
+	if call.isStreamed {
 		share = min(share, left/10*9)
 	}
 	return start.Add(share)
 }
 
+// timeNeeded returns the least time for which a retry is worth sending (rule 29).
+func (c *Client) timeNeeded(call *call) time.Duration {
+	if !call.isStreamed {
+		return 0
+	}
+	return c.pace.needed()
+}
+
 // enterWindow implements rule 24, and returns when the attempt is given up. Unless it fails, the call must leave the
 // window. The attempt begins with the endpoint's last answer during the wait, and the call's timeout stands still until
 // then. So a busy node takes none of its time, and a frozen one no more than it would without a window.
-func (e *endpoint) enterWindow(ctx context.Context, call *call, isLast bool) (time.Time, *Error) {
+func (c *Client) enterWindow(ctx context.Context, call *call, e *endpoint, isLast bool) (time.Time, *Error) {
 	start := time.Now()
 	until := func() time.Time {
 		if answered := e.lastAnswer(); answered.After(start) {
 			call.deadline, start = within(ctx, call.deadline.Add(answered.Sub(start))), answered
 		}
-		return call.attemptEnd(start, isLast)
+		return c.attemptEnd(call, start, isLast)
 	}
 	err := e.streamer.window.enter(ctx, call, until)
+	call.turn = 0
 	// A call that has gone stale at a frozen node still has time for another.
 	if err != nil && (errors.Is(err, errExpired) || (errors.Is(err, errStale) && e.isStalled())) {
 		err = e.timeoutError()
@@ -238,8 +248,11 @@ func (e *endpoint) enterWindow(ctx context.Context, call *call, isLast bool) (ti
 	return until(), err
 }
 
-// isStalled reports whether the endpoint has answered nothing for long enough to make a queue stand.
-func (e *endpoint) isStalled() bool { return time.Since(e.lastAnswer()) > standing }
+// isStalled reports whether the endpoint may be frozen, and has been for long enough to make a queue stand.
+func (e *endpoint) isStalled() bool {
+	silence := time.Since(e.lastAnswer())
+	return silence > standing && e.streamer.pace.isUnusual(silence)
+}
 
 // retryDelay implements rule 6. tried is the number of endpoints that the call has used.
 func (c *Client) retryDelay(err *Error, retry, tried int, isQuick bool) time.Duration {

@@ -122,7 +122,7 @@ func (st *stream) receive(message []byte) (err error) {
 		}
 	}
 	if st.isOpen && !st.isRetired {
-		st.fallsBack = false
+		st.fallsBack, st.hasWorked = false, true
 		st.window.setLimit(st.granted)
 	}
 	return err
@@ -261,6 +261,7 @@ func (st *stream) closeIfIdle() {
 	switch left := idleTimeout - time.Since(st.lastActive); {
 	case st.hasEnded:
 	case !st.isOpen:
+		st.hasWorked = false
 		st.fail(errors.New("the stream did not open in time"))
 	case st.isSilent || left <= 0:
 		st.retire()

@@ -42,11 +42,13 @@ type streamer struct {
 	url, caFile string
 	window      *queue
 	burst       *burst
+	pace        *pace
 	wasSentAway atomic.Bool // A "go away" has come, and the pool has yet to move on.
 
 	mutex        sync.Mutex // It guards the streams and their attempts too.
 	streams      []*stream  // Those that take new attempts, oldest first.
 	login        login      // That of the streams.
+	hasWorked    bool       // A stream has opened, so nothing on the way swallows upgrades.
 	fallsBack    bool       // Attempts are plain requests until a stream has opened.
 	refusedUntil time.Time  // No upgrade is tried before this.
 }
@@ -82,15 +84,16 @@ func (s *streamer) roundTrip(ctx context.Context, call *call, target string, log
 	if st == nil {
 		return nil, false, errNoStream
 	}
-	timer := time.NewTimer(time.Until(until))
+	limit := time.Until(until)
+	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
 	case <-a.done:
 	case <-timer.C:
-		st.abandon(a, call.isStamped(), context.DeadlineExceeded)
+		st.abandon(a, call.isStamped(), context.DeadlineExceeded, s.pace.isUnusual(limit))
 		st.awaitStop(ctx, a, call.deadline)
 	case <-ctx.Done():
-		st.abandon(a, call.isStamped(), ctx.Err())
+		st.abandon(a, call.isStamped(), ctx.Err(), false)
 		st.awaitStop(ctx, a, call.deadline)
 	}
 	if a.woken != nil {
@@ -126,13 +129,13 @@ func (s *streamer) start(a *streamedAttempt, login login) *stream {
 }
 
 // abandon takes the mutex, and ends the attempt, unless that is a write which the node could still start (rules 27, 28).
-func (st *stream) abandon(a *streamedAttempt, isWrite bool, reason error) {
+func (st *stream) abandon(a *streamedAttempt, isWrite bool, reason error, isOverdue bool) {
 	st.mutex.Lock()
 	defer st.mutex.Unlock()
 	if st.attempts[a.request.call] != a {
 		return
 	}
-	isSilent := reason == context.DeadlineExceeded && st.messages == a.messages
+	isSilent := isOverdue && st.messages == a.messages
 	if isSilent || (!st.owedSince.IsZero() && time.Since(st.owedSince) > maxSilence) {
 		st.markSilent()
 	}
@@ -154,7 +157,11 @@ func (st *stream) abandon(a *streamedAttempt, isWrite bool, reason error) {
 
 // awaitStop returns when an abandoned attempt has ended. If that takes too long, it takes the mutex and resets the stream.
 func (st *stream) awaitStop(ctx context.Context, a *streamedAttempt, deadline time.Time) {
-	grace, cancel := context.WithTimeout(context.Background(), min(timeoutGrace, time.Until(deadline)/2))
+	left := time.Until(deadline)
+	if left/2 > st.pace.needed() {
+		left /= 2 // The rest is for a retry.
+	}
+	grace, cancel := context.WithTimeout(context.Background(), min(timeoutGrace, left))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(cancelGrace, cancel) })()
 	select {
@@ -170,7 +177,7 @@ func (st *stream) awaitStop(ctx context.Context, a *streamedAttempt, deadline ti
 
 // bypass sends attempts as plain requests if the stream has not opened, until it does (rule 23). It needs the mutex.
 func (st *stream) bypass() {
-	if st.isOpen || st.hasEnded {
+	if st.isOpen || st.hasEnded || st.hasWorked {
 		return
 	}
 	st.fallsBack = st.fallsBack || st.isNeeded()

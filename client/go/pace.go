@@ -1,0 +1,40 @@
+package dynamokv
+
+import (
+	"sync"
+	"time"
+)
+
+// How long after the last answer its latency still says something about the cluster.
+const paceMemory = 2 * time.Second
+
+// A pace is the recent latency of the attempts that were served on a client's streams (rule 29). It tells a busy cluster,
+// in which a timeout and a retry only add to the load, from a frozen node, which they get around.
+type pace struct {
+	mutex   sync.Mutex
+	latency time.Duration
+	sampled time.Time
+}
+
+func (p *pace) record(sent time.Time) {
+	p.mutex.Lock()
+	defer p.mutex.Unlock()
+	now := time.Now()
+	if now.Sub(p.sampled) > paceMemory {
+		p.latency = 0
+	}
+	p.latency, p.sampled = p.latency+(now.Sub(sent)-p.latency)/4, now
+}
+
+// needed returns the time with which an attempt is likely to be served, or 0 if that is not known.
+func (p *pace) needed() time.Duration {
+	p.mutex.Lock()
+	defer p.mutex.Unlock()
+	if time.Since(p.sampled) > paceMemory {
+		return 0
+	}
+	return 2 * p.latency
+}
+
+// isUnusual reports whether a silence of this length says more than that the cluster is busy.
+func (p *pace) isUnusual(silence time.Duration) bool { return silence > 2*p.needed() }
