@@ -122,8 +122,11 @@ func New(config Config) (*Client, error) {
 			return nil, invalid("endpoint %d %v", i+1, err)
 		}
 		e := c.newEndpoint(url)
+		if len(config.Endpoints) == 1 {
+			e.streamer.maxStreams = maxBalancedStreams
+		}
 		for kind, lane := range c.lanes {
-			e.transports[kind] = newTransport(config.CAFile, lane.currentLimit())
+			e.transports[kind] = newTransport(config.CAFile, lane.currentLimit(), connectTimeout)
 		}
 		c.pool.endpoints = append(c.pool.endpoints, e)
 	}

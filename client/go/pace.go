@@ -6,7 +6,7 @@ import (
 )
 
 // How long after the last answer its latency still says something about the cluster.
-const paceMemory = 2 * time.Second
+const paceMemory = 10 * time.Second
 
 // A pace is the recent latency of the attempts that were served on a client's streams (rule 29). It tells a busy cluster,
 // in which a timeout and a retry only add to the load, from a frozen node, which they get around.
@@ -34,6 +34,13 @@ func (p *pace) needed() time.Duration {
 		return 0
 	}
 	return 2 * p.latency
+}
+
+// isTooLate reports whether an attempt has spent so much of its time unsent that it would probably time out. A write
+// would then take its stream along.
+func isTooLate(start, until time.Time) bool {
+	waited := time.Since(start)
+	return waited > standing && time.Until(until) < min(waited, 2*timeoutGrace)
 }
 
 // isUnusual reports whether a silence of this length says more than that the cluster is busy.

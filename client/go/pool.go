@@ -27,13 +27,22 @@ var epoch = time.Now()
 
 // newEndpoint leaves the transports to its caller.
 func (c *Client) newEndpoint(url string) *endpoint {
-	s := &streamer{url: url, caFile: c.caFile, window: newQueue(initialWindow), burst: &c.burst, pace: &c.pace}
+	s := &streamer{url: url, maxStreams: 1, caFile: c.caFile, window: newQueue(initialWindow), burst: &c.burst, pace: &c.pace}
 	return &endpoint{url: url, streamer: s}
 }
 
 func (e *endpoint) recordAnswer() { e.answered.Store(int64(time.Since(epoch))) }
 
 func (e *endpoint) lastAnswer() time.Time { return epoch.Add(time.Duration(e.answered.Load())) }
+
+func (e *endpoint) isUnusuallySilent() bool {
+	return e.streamer.pace.isUnusual(time.Since(e.lastAnswer()))
+}
+
+// isStalled reports whether the endpoint may be frozen, and has been for long enough to make a queue stand.
+func (e *endpoint) isStalled() bool {
+	return time.Since(e.lastAnswer()) > standing && e.isUnusuallySilent()
+}
 
 func (e *endpoint) close() {
 	e.closeIdleConnections()
@@ -79,7 +88,7 @@ func (p *pool) pick(call *call, tried []*endpoint) *endpoint {
 			return 1
 		case e.failures == 0 || (e.inFlight == 0 && now.After(e.coolDown)):
 			return 0
-		case !e.isSilent:
+		case !e.isSilent || (call.isStreamed && e.streamer.isAlive()):
 			return 2
 		}
 		return 3
@@ -126,6 +135,8 @@ func (p *pool) record(call *call, e *endpoint, err *Error, isAbandoned bool) boo
 	switch {
 	case err != nil && err.Status == 0 && (isAbandoned || !err.Retriable):
 		// The caller has ended the attempt, which says nothing about the endpoint.
+	case err != nil && err.Code == "timeout" && call.isStreamed && !e.isUnusuallySilent():
+		// The cluster is busy. Another endpoint would be no faster, and would cost a handshake.
 	case err != nil && (err.Status == 0 || err.isUnavailable()):
 		e.markDown(err.Code == "timeout")
 	case err != nil && err.isNodeError():

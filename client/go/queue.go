@@ -105,7 +105,7 @@ func (q *queue) enter(ctx context.Context, call *call, expiry func() time.Time) 
 		select {
 		case <-w.turn:
 			if w.isStale {
-				return busy(errStale, "the call was not sent, because it had waited for others until %v", errStale)
+				return staleError()
 			}
 			if call.turn = w.turns; !w.isExcused {
 				call.waited += time.Since(w.since)
@@ -127,6 +127,10 @@ func (q *queue) enter(ctx context.Context, call *call, expiry func() time.Time) 
 			return contextError(ctx, "the call was sent")
 		}
 	}
+}
+
+func staleError() *Error {
+	return busy(errStale, "the call was not sent, because it had waited for others until %v", errStale)
 }
 
 func busy(cause error, format string, args ...any) *Error {

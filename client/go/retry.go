@@ -85,6 +85,7 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 
 	var tried, failing []*endpoint // failing has those that returned a node error.
 	var refund float64
+	var hasMetStall bool
 	var last *Error
 	for retry, quick, restamps, attempts := 0, 0, 0, 0; ; {
 		var to *route
@@ -109,12 +110,13 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 			lane.addTokens(refund)
 		}
 		if err == nil {
+			if hasMetStall {
+				lane.excuseWaits()
+			}
 			call.servedBy = e
 			return r, nil
 		}
-		if err.Code == "timeout" && e.isStalled() {
-			lane.excuseWaits()
-		}
+		hasMetStall = hasMetStall || (err.Code == "timeout" && e.isStalled())
 		isRefused := err.Code == "stamp_refused"
 		if isRefused && call.attempt == 1 && restamps < maxRestamps && time.Until(call.deadline) > margin {
 			restamps++
@@ -239,19 +241,26 @@ func (c *Client) enterWindow(ctx context.Context, call *call, e *endpoint, isLas
 		}
 		return c.attemptEnd(call, start, isLast)
 	}
-	err := e.streamer.window.enter(ctx, call, until)
-	call.turn = 0
+	entered, window := start, e.streamer.window
+	err := window.enter(ctx, call, until)
+	end := until()
+	if call.turn = 0; err == nil {
+		_, hasDeadline := ctx.Deadline()
+		switch {
+		case isTooLate(start, end):
+			err = e.timeoutError()
+		case hasDeadline && start != entered && e.streamer.isCrowded() && time.Until(call.deadline) < c.pace.needed():
+			err = staleError()
+		default:
+			return end, nil
+		}
+		window.leave()
+	}
 	// A call that has gone stale at a frozen node still has time for another.
-	if err != nil && (errors.Is(err, errExpired) || (errors.Is(err, errStale) && e.isStalled())) {
+	if errors.Is(err, errExpired) || (errors.Is(err, errStale) && e.isStalled()) {
 		err = e.timeoutError()
 	}
-	return until(), err
-}
-
-// isStalled reports whether the endpoint may be frozen, and has been for long enough to make a queue stand.
-func (e *endpoint) isStalled() bool {
-	silence := time.Since(e.lastAnswer())
-	return silence > standing && e.streamer.pace.isUnusual(silence)
+	return end, err
 }
 
 // retryDelay implements rule 6. tried is the number of endpoints that the call has used.

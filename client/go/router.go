@@ -246,7 +246,7 @@ func (r *router) install(table routingTable) {
 			m = &member{endpoint: configured[i]}
 		case m == nil:
 			m = &member{endpoint: r.client.newEndpoint(address)}
-			m.transports[plainLane] = newTransport(r.client.caFile, max(1, maxRouted/len(table.Members)))
+			m.transports[plainLane] = newTransport(r.client.caFile, max(1, maxRouted/len(table.Members)), connectTimeout)
 		case m.state == suspended:
 			m.state = unknown
 		}

@@ -40,7 +40,7 @@ func openSocket(ctx context.Context, url, caFile string, login login, onConnect 
 		isConnected.Store(true)
 		onConnect()
 	}})
-	upgrade := &upgrader{transport: newTransport(caFile, 0), login: login}
+	upgrade := &upgrader{transport: newTransport(caFile, 0, openTimeout), login: login}
 	// This also ends a dial that has outlasted the context.
 	defer upgrade.transport.CloseIdleConnections()
 	messages, _, err := websocket.Dial(ctx, url+"/v1/stream", &websocket.DialOptions{

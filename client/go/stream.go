@@ -15,8 +15,8 @@ import (
 const (
 	// It covers the upgrade and the first window too, for which a busy node may check a password.
 	openTimeout = 10 * time.Second
-	// A silent stream is kept this long without attempts. If its node was only slow, that saves a handshake.
-	silentTimeout = 3 * time.Second
+	// A silent stream is kept this long. If its node was only slow, that saves a handshake.
+	silentTimeout = 5 * time.Second
 )
 
 var errClosed = errors.New("the stream was closed")
@@ -196,10 +196,12 @@ func (st *stream) takeMessage(message []byte) []byte {
 		if len(message)+a.request.size() > maxMessageBytes {
 			break
 		}
-		message, a.isSent, a.messages = a.request.appendTo(message), true, st.messages
-		taken++
+		// One that is left out times out as not sent.
+		if taken++; !a.isWrite || !isTooLate(a.start, a.until) {
+			message, a.isSent, a.messages = a.request.appendTo(message), true, st.messages
+		}
 	}
-	if taken > 0 && st.owedSince.IsZero() {
+	if taken > 0 && len(message) > 0 && st.owedSince.IsZero() {
 		st.owedSince = time.Now()
 	}
 	if st.unsent = slices.Delete(st.unsent, 0, taken); len(st.unsent)+len(st.cancels) > 0 {
@@ -244,8 +246,10 @@ func (st *stream) finish(a *streamedAttempt, r *response, err error) {
 
 // isNeeded reports whether new attempts depend on this stream, because no other one works.
 func (st *stream) isNeeded() bool {
-	return !st.isRetired && !slices.ContainsFunc(st.streams, func(other *stream) bool { return other.isOpen && !other.isSilent })
+	return !st.isRetired && !slices.ContainsFunc(st.streams, (*stream).works)
 }
+
+func (st *stream) works() bool { return st.isOpen && !st.isSilent }
 
 func (st *stream) markSilent() {
 	if st.isOpen && !st.isSilent {

@@ -18,8 +18,8 @@ const (
 	crowdedWindow = 8
 	// This many attempts go to one endpoint, where they share their messages, before the next has its turn.
 	maxTogether = 32
-	// How many streams of an endpoint may be silent before no further one is opened.
-	maxSilentStreams = 4
+	// A single endpoint may be a load balancer, where another stream can lead to another node. It may have this many.
+	maxBalancedStreams = 3
 	// How long an endpoint gets plain requests after it has refused a stream, and after it has failed to open one.
 	refusalMemory = time.Minute
 	failureMemory = time.Second
@@ -40,6 +40,7 @@ var (
 // A streamer sends attempts to one endpoint. Most of the time, it has one stream.
 type streamer struct {
 	url, caFile string
+	maxStreams  int // With this many that are silent, no further one is opened.
 	window      *queue
 	burst       *burst
 	pace        *pace
@@ -59,10 +60,12 @@ type burst = atomic.Pointer[sync.WaitGroup]
 
 // A streamedAttempt is one request on a stream, and its result.
 type streamedAttempt struct {
-	request  frame
-	isSent   bool   // Whether the writer has taken it.
-	messages uint64 // How many the stream had received by then, or else when the attempt was queued.
-	parts    []byte
+	request      frame
+	isWrite      bool
+	start, until time.Time
+	isSent       bool   // Whether the writer has taken it.
+	messages     uint64 // How many the stream had received by then, or else when the attempt was queued.
+	parts        []byte
 
 	done     chan struct{} // It is closed when the fields below are set.
 	response *response
@@ -80,20 +83,21 @@ func (s *streamer) roundTrip(ctx context.Context, call *call, target string, log
 	if a.request.head == nil {
 		return nil, false, errNoStream
 	}
+	a.isWrite, a.start, a.until = call.isStamped(), time.Now(), until
 	st := s.start(a, login)
 	if st == nil {
 		return nil, false, errNoStream
 	}
-	limit := time.Until(until)
+	limit := until.Sub(a.start)
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
 	case <-a.done:
 	case <-timer.C:
-		st.abandon(a, call.isStamped(), context.DeadlineExceeded, s.pace.isUnusual(limit))
+		st.abandon(a, context.DeadlineExceeded, s.pace.isUnusual(limit))
 		st.awaitStop(ctx, a, call.deadline)
 	case <-ctx.Done():
-		st.abandon(a, call.isStamped(), ctx.Err(), false)
+		st.abandon(a, ctx.Err(), false)
 		st.awaitStop(ctx, a, call.deadline)
 	}
 	if a.woken != nil {
@@ -119,7 +123,7 @@ func (s *streamer) start(a *streamedAttempt, login login) *stream {
 	}
 	i := slices.IndexFunc(s.streams, func(st *stream) bool { return !st.isSilent })
 	if i < 0 {
-		if len(s.streams) < maxSilentStreams {
+		if len(s.streams) < s.maxStreams {
 			s.streams = append(s.streams, openStream(s))
 		}
 		i = len(s.streams) - 1
@@ -129,7 +133,7 @@ func (s *streamer) start(a *streamedAttempt, login login) *stream {
 }
 
 // abandon takes the mutex, and ends the attempt, unless that is a write which the node could still start (rules 27, 28).
-func (st *stream) abandon(a *streamedAttempt, isWrite bool, reason error, isOverdue bool) {
+func (st *stream) abandon(a *streamedAttempt, reason error, isOverdue bool) {
 	st.mutex.Lock()
 	defer st.mutex.Unlock()
 	if st.attempts[a.request.call] != a {
@@ -145,7 +149,7 @@ func (st *stream) abandon(a *streamedAttempt, isWrite bool, reason error, isOver
 		st.unsent = slices.DeleteFunc(st.unsent, func(each *streamedAttempt) bool { return each == a })
 	}
 	switch a.err = reason; {
-	case !a.isSent || !isWrite:
+	case !a.isSent || !a.isWrite:
 		st.finish(a, nil, reason)
 	case isSilent:
 		st.fail(errCutOff)
@@ -220,6 +224,19 @@ func (s *streamer) retireAll() {
 	}
 }
 
+// isAlive reports whether a stream is open and not silent.
+func (s *streamer) isAlive() bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return slices.ContainsFunc(s.streams, (*stream).works)
+}
+
+// isCrowded reports whether the node has so many clients that it grants each only a few calls.
+func (s *streamer) isCrowded() bool {
+	window := s.window.currentLimit()
+	return window > 0 && window < crowdedWindow
+}
+
 // isFull reports whether an endpoint with this many attempts should leave the next one to another (rule 26).
 func (s *streamer) isFull(attempts int) bool {
 	window := s.window.currentLimit()
@@ -228,6 +245,5 @@ func (s *streamer) isFull(attempts int) bool {
 
 // keepsTurn reports whether the endpoint that has got the last attempt should get the next one too (rule 26).
 func (s *streamer) keepsTurn(attempts int) bool {
-	window := s.window.currentLimit()
-	return !s.wasSentAway.Swap(false) && window > 0 && (window < crowdedWindow || !s.isFull(attempts))
+	return !s.wasSentAway.Swap(false) && s.window.currentLimit() > 0 && (s.isCrowded() || !s.isFull(attempts))
 }

@@ -23,11 +23,11 @@ const (
 )
 
 // newTransport takes 0 for any number of connections.
-func newTransport(caFile string, maxConnections int) *http.Transport {
+func newTransport(caFile string, maxConnections int, tlsTimeout time.Duration) *http.Transport {
 	return &http.Transport{
 		DialContext: paced(maxConnections, dial),
 		DialTLSContext: paced(maxConnections, func(ctx context.Context, network, address string) (net.Conn, error) {
-			return dialTLS(ctx, network, address, caFile)
+			return dialTLS(ctx, network, address, caFile, tlsTimeout)
 		}),
 		// Limiting the calls is not enough: a call takes the first connection that is free, and its own handshake goes on.
 		MaxConnsPerHost: maxConnections,
@@ -88,12 +88,12 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return conn, nil
 }
 
-func dialTLS(ctx context.Context, network, address, caFile string) (net.Conn, error) {
+func dialTLS(ctx context.Context, network, address, caFile string, timeout time.Duration) (net.Conn, error) {
 	roots, err := loadCAs(caFile)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := dial(ctx, network, address)
 	if err != nil {
