@@ -36,8 +36,8 @@ func (p *pace) needed() time.Duration {
 	return 2 * p.latency
 }
 
-// isTooLate reports whether an attempt has spent so much of its time unsent that it would probably time out. A write
-// would then take its stream along.
+// isTooLate reports whether an attempt has spent so much of its time unsent that it would probably time out (rule 24). A
+// write would then take its stream along.
 func isTooLate(start, until time.Time) bool {
 	waited := time.Since(start)
 	return waited > standing && time.Until(until) < min(waited, 2*timeoutGrace)
