@@ -107,9 +107,7 @@ func (c *Client) exchange(ctx context.Context, call *call, e *endpoint, until ti
 			return nil, failed
 		}
 		e.recordAnswer()
-		if call.isStreamed && r.plain != nil {
-			e.streamer.recordPlainAnswer()
-		} else if r.plain == nil && r.status < 500 {
+		if r.plain == nil && r.status < 500 {
 			c.pace.record(sent)
 		}
 		if text := r.header("X-Dynamo-Time-Ms"); text != "" {

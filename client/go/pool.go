@@ -1,6 +1,7 @@
 package dynamokv
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"sync"
@@ -28,7 +29,15 @@ var epoch = time.Now()
 // newEndpoint leaves the transports to its caller.
 func (c *Client) newEndpoint(url string) *endpoint {
 	s := &streamer{url: url, maxStreams: 1, caFile: c.caFile, window: newQueue(initialWindow), burst: &c.burst, pace: &c.pace}
-	return &endpoint{url: url, streamer: s}
+	e := &endpoint{url: url, streamer: s}
+	s.answersPlainly = e.answersPlainly
+	return e
+}
+
+// answersPlainly reports whether a plain request gets any response.
+func (e *endpoint) answersPlainly(ctx context.Context, login login) bool {
+	_, _, err := e.roundTrip(ctx, &call{method: http.MethodHead}, "/v1/time", login, time.Now().Add(openTimeout))
+	return err == nil
 }
 
 func (e *endpoint) recordAnswer() { e.answered.Store(int64(time.Since(epoch))) }

@@ -25,12 +25,14 @@ var errClosed = errors.New("the stream was closed")
 // other methods need the streamer's mutex, unless they say that they take it.
 type stream struct {
 	*streamer
+	opening     context.Context // It ends with the stream.
 	stopOpening context.CancelFunc
 	wake        chan struct{} // It tells the writer to look for frames, and is closed when the stream ends.
 	idle        *time.Timer
 
 	socket      *socket // It is nil until the upgrade has succeeded.
 	isConnected bool
+	isDoubted   bool
 	isOpen      bool // Whether the first window has come.
 	isSilent    bool // An attempt has timed out, and nothing has come since it was sent.
 	isRetired   bool // It takes no new attempts, and closes after the last.
@@ -48,7 +50,7 @@ type stream struct {
 // openStream returns at once. The handshake belongs to no call, so a caller that gives up does not waste it.
 func openStream(s *streamer) *stream {
 	ctx, stop := context.WithCancel(context.Background())
-	st := &stream{streamer: s, stopOpening: stop, wake: make(chan struct{}, 1), attempts: map[uint32]*streamedAttempt{}}
+	st := &stream{streamer: s, opening: ctx, stopOpening: stop, wake: make(chan struct{}, 1), attempts: map[uint32]*streamedAttempt{}}
 	st.idle = time.AfterFunc(openTimeout, st.closeIfIdle)
 	go st.run(ctx, s.login)
 	return st
@@ -71,7 +73,7 @@ func (st *stream) run(ctx context.Context, login login) {
 	st.fail(err)
 }
 
-// awaitUpgrade takes the mutex, and limits how long attempts wait for the stream now that it has a connection.
+// awaitUpgrade takes the mutex, and limits the patience with an upgrade that now has a connection.
 func (st *stream) awaitUpgrade() {
 	st.mutex.Lock()
 	defer st.mutex.Unlock()
@@ -79,7 +81,7 @@ func (st *stream) awaitUpgrade() {
 	time.AfterFunc(upgradePatience, func() {
 		st.mutex.Lock()
 		defer st.mutex.Unlock()
-		st.bypass()
+		st.doubtUpgrade()
 	})
 }
 

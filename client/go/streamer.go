@@ -23,7 +23,7 @@ const (
 	// How long an endpoint gets plain requests after it has refused a stream, and after it has failed to open one.
 	refusalMemory = time.Minute
 	failureMemory = time.Second
-	// A proxy may never answer an upgrade. After this long, attempts do not wait for it.
+	// A proxy may never answer an upgrade. After this long, the client tries a plain request.
 	upgradePatience = time.Second
 	// A stream that has owed a message for this long is silent, even if its callers cancel before any timeout.
 	maxSilence = time.Second
@@ -39,12 +39,13 @@ var (
 
 // A streamer sends attempts to one endpoint. Most of the time, it has one stream.
 type streamer struct {
-	url, caFile string
-	maxStreams  int // With this many that are silent, no further one is opened.
-	window      *queue
-	burst       *burst
-	pace        *pace
-	wasSentAway atomic.Bool // A "go away" has come, and the pool has yet to move on.
+	url, caFile    string
+	maxStreams     int // With this many that are silent, no further one is opened.
+	window         *queue
+	burst          *burst
+	pace           *pace
+	answersPlainly func(context.Context, login) bool
+	wasSentAway    atomic.Bool // A "go away" has come, and the pool has yet to move on.
 
 	mutex        sync.Mutex // It guards the streams and their attempts too.
 	streams      []*stream  // Those that take new attempts, oldest first.
@@ -155,7 +156,7 @@ func (st *stream) abandon(a *streamedAttempt, reason error, isOverdue bool) {
 		st.fail(errCutOff)
 	}
 	if isSilent && st.isConnected {
-		st.bypass()
+		st.doubtUpgrade()
 	}
 }
 
@@ -179,12 +180,31 @@ func (st *stream) awaitStop(ctx context.Context, a *streamedAttempt, deadline ti
 	}
 }
 
-// bypass sends attempts as plain requests if the stream has not opened, until it does (rule 23). It needs the mutex.
-func (st *stream) bypass() {
-	if st.isOpen || st.hasEnded || st.hasWorked {
+// doubtUpgrade finds out, once, whether plain requests work where this upgrade has no answer (rule 23). If the node is
+// only busy, trying that with the calls themselves would cost it a handshake for each. It needs the mutex.
+func (st *stream) doubtUpgrade() {
+	if st.isOpen || st.hasEnded || st.hasWorked || st.isDoubted {
 		return
 	}
-	st.fallsBack = st.fallsBack || st.isNeeded()
+	st.isDoubted = true
+	go func(login login) {
+		if st.answersPlainly(st.opening, login) {
+			st.bypass()
+		}
+	}(st.login)
+}
+
+// bypass takes the mutex. If the stream has still not opened, attempts are plain requests until it does.
+func (st *stream) bypass() {
+	st.mutex.Lock()
+	defer st.mutex.Unlock()
+	if st.isOpen || st.hasEnded {
+		return
+	}
+	if st.isNeeded() {
+		st.fallsBack = true
+		st.window.setLimit(0)
+	}
 	st.unsent = nil
 	for _, a := range st.attempts {
 		st.finish(a, nil, errNoStream)
@@ -199,15 +219,6 @@ func (s *streamer) refuse(r *refusal) {
 	}
 	s.fallsBack, s.refusedUntil = true, time.Now().Add(memory)
 	s.window.setLimit(0)
-}
-
-// recordPlainAnswer lifts the window, because an endpoint that answers only plain requests will grant none.
-func (s *streamer) recordPlainAnswer() {
-	s.mutex.Lock()
-	defer s.mutex.Unlock()
-	if s.fallsBack {
-		s.window.setLimit(0)
-	}
 }
 
 // close closes each stream after its last response.
