@@ -9,7 +9,8 @@ import { Stream, type StreamRequest } from "./stream.ts";
  * are rules 22 to 24 and 26 of docs/reference/client-contract.md.
  */
 
-const FIRST_WINDOW = 8;
+/** It counts as crowded, so that a fleet that is starting opens one stream each, and not one to every node. */
+const FIRST_WINDOW = 4;
 /** Under a smaller window, the cluster is crowded. */
 const CROWDED_WINDOW = 8;
 /** Calls go on to the next endpoint when one has this many. */

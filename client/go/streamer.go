@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	initialWindow = 8
+	// It counts as crowded, so that a fleet that is starting opens one stream each, and not one to every node.
+	initialWindow = 4
 	// A node that grants less is crowded.
 	crowdedWindow = 8
 	// This many attempts go to one endpoint, where they share their messages, before the next has its turn.

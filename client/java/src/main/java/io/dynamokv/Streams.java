@@ -8,8 +8,11 @@ import okhttp3.OkHttpClient;
 
 /** The successive streams to one endpoint, and their window. See "Streams" in docs/reference/client-contract.md. */
 final class Streams {
-  /** Until a node has granted one. A node that grants less is crowded. */
-  private static final int FIRST_WINDOW = 8;
+  /** A node that grants less is crowded. */
+  private static final int CROWDED_WINDOW = 8;
+
+  /** It counts as crowded, so that a fleet that is starting opens one stream each, and not one to every node. */
+  private static final int FIRST_WINDOW = 4;
 
   /** The attempts that may use the stream take their turns here. */
   final CallQueue window;
@@ -55,7 +58,7 @@ final class Streams {
   synchronized boolean keepsTurn() {
     if (current != null && (current.isRetired() || current.isBypassed())) return false;
     int limit = window.limit();
-    return limit < FIRST_WINDOW || window.size() < Math.min(limit, CallStream.MAX_TOGETHER);
+    return limit < CROWDED_WINDOW || window.size() < Math.min(limit, CallStream.MAX_TOGETHER);
   }
 
   /** The stream ends with its last call. */
