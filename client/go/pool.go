@@ -28,7 +28,8 @@ var epoch = time.Now()
 
 // newEndpoint leaves the transports to its caller.
 func (c *Client) newEndpoint(url string) *endpoint {
-	s := &streamer{url: url, maxStreams: 1, caFile: c.caFile, window: newQueue(initialWindow), burst: &c.burst, pace: &c.pace}
+	s := &streamer{url: url, maxStreams: 1, caFile: c.caFile, burst: &c.burst, pace: &c.pace}
+	s.reads, s.writes = newQueue(initialWindow), newQueue(initialWindow)
 	e := &endpoint{url: url, streamer: s}
 	s.answersPlainly = e.answersPlainly
 	return e
@@ -142,6 +143,9 @@ func (p *pool) record(call *call, e *endpoint, err *Error, isAbandoned bool) boo
 	wasSuspect := e.failures > 0
 	e.count(call, -1)
 	switch {
+	case isAbandoned && err.Status == 0 && e.isStalled() && e.streamer.isUnresponsive():
+		// Callers that cancel early would never let an attempt time out at a frozen node.
+		e.markDown(true)
 	case err != nil && err.Status == 0 && (isAbandoned || !err.Retriable):
 		// The caller has ended the attempt, which says nothing about the endpoint.
 	case err != nil && err.Code == "timeout" && call.isStreamed && !e.isUnusuallySilent():

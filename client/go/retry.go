@@ -117,6 +117,10 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 			return r, nil
 		}
 		hasMetStall = hasMetStall || (err.Code == "timeout" && e.isStalled())
+		isCutOff := errors.Is(err, errCutOff)
+		if isCutOff && !e.streamer.isCrowded() {
+			call.isStreamed = false // No other call can cut off a plain request (rule 27).
+		}
 		isRefused := err.Code == "stamp_refused"
 		if isRefused && call.attempt == 1 && restamps < maxRestamps && time.Until(call.deadline) > margin {
 			restamps++
@@ -135,10 +139,10 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 			last = err
 		}
 		tried = append(slices.DeleteFunc(tried, func(each *endpoint) bool { return each == e }), e)
-		hasRetries := retry < maxRetries
+		hasRetries := retry < maxRetries || isCutOff
 		isQuick := len(c.pool.endpoints) == 1 && err.isNodeError() && quick < quickRetries
 		pause := c.retryDelay(err, retry, len(tried), isQuick)
-		counts := (!isQuick || quick == 0) && !errors.Is(err, errCutOff)
+		counts := (!isQuick || quick == 0) && !isCutOff
 		if isQuick {
 			quick++
 		}
@@ -189,7 +193,7 @@ func (c *Client) attempt(ctx context.Context, write *call, e *endpoint, isLast b
 		if until, err = c.enterWindow(ctx, write, e, isLast); err != nil {
 			return nil, err
 		}
-		defer e.streamer.window.leave()
+		defer e.streamer.queueFor(write).leave()
 	}
 	if write.isStamped() && write.attempt == 1 {
 		for i := 0; i < 2 && c.clock.needsSample(); i++ {
@@ -241,7 +245,7 @@ func (c *Client) enterWindow(ctx context.Context, call *call, e *endpoint, isLas
 		}
 		return c.attemptEnd(call, start, isLast)
 	}
-	entered, window := start, e.streamer.window
+	entered, window := start, e.streamer.queueFor(call)
 	err := window.enter(ctx, call, until)
 	end := until()
 	if call.turn = 0; err == nil {
@@ -267,7 +271,7 @@ func (c *Client) enterWindow(ctx context.Context, call *call, e *endpoint, isLas
 func (c *Client) retryDelay(err *Error, retry, tried int, isQuick bool) time.Duration {
 	hasUntried := tried < len(c.pool.endpoints)
 	switch {
-	case hasUntried && err.isUnavailable():
+	case errors.Is(err, errCutOff) || (hasUntried && err.isUnavailable()):
 		return 0
 	case hasUntried || isQuick:
 		return backoff(retry)

@@ -29,6 +29,7 @@ type stream struct {
 	stopOpening context.CancelFunc
 	wake        chan struct{} // It tells the writer to look for frames, and is closed when the stream ends.
 	idle        *time.Timer
+	began       time.Time
 
 	socket      *socket // It is nil until the upgrade has succeeded.
 	isConnected bool
@@ -37,7 +38,8 @@ type stream struct {
 	isSilent    bool // An attempt has timed out, and nothing has come since it was sent.
 	isRetired   bool // It takes no new attempts, and closes after the last.
 	hasEnded    bool
-	granted     int // Its latest window.
+	granted     int           // Its latest window.
+	latency     time.Duration // Smoothed. Unlike the pace, it starts with the time that the stream took to open.
 	lastCall    uint32
 	lastActive  time.Time
 	owedSince   time.Time                   // When it first sent a request after the last message that it has received, or zero.
@@ -51,6 +53,7 @@ type stream struct {
 func openStream(s *streamer) *stream {
 	ctx, stop := context.WithCancel(context.Background())
 	st := &stream{streamer: s, opening: ctx, stopOpening: stop, wake: make(chan struct{}, 1), attempts: map[uint32]*streamedAttempt{}}
+	st.began = time.Now()
 	st.idle = time.AfterFunc(openTimeout, st.closeIfIdle)
 	go st.run(ctx, s.login)
 	return st
@@ -125,7 +128,7 @@ func (st *stream) receive(message []byte) (err error) {
 	}
 	if st.isOpen && !st.isRetired {
 		st.fallsBack, st.hasWorked = false, true
-		st.window.setLimit(st.granted)
+		st.setWindow(st.granted)
 	}
 	return err
 }
@@ -133,6 +136,7 @@ func (st *stream) receive(message []byte) (err error) {
 func (st *stream) handle(f frame, woken *sync.WaitGroup) error {
 	switch a := st.attempts[f.call]; {
 	case f.kind == windowFrame:
+		st.latency = cmp.Or(st.latency, st.lastActive.Sub(st.began))
 		st.isOpen, st.granted = true, int(max(1, min(f.call, math.MaxInt32)))
 		st.wakeWriter()
 	case f.kind == goAwayFrame:
@@ -154,6 +158,7 @@ func (st *stream) handle(f frame, woken *sync.WaitGroup) error {
 		if err != nil {
 			return err
 		}
+		st.latency += (st.lastActive.Sub(a.start) - st.latency) / 4
 		woken.Add(1)
 		a.woken, a.err = woken, nil
 		st.finish(a, r, nil)

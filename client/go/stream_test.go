@@ -103,3 +103,43 @@ func TestLineBreakReachesNoHead(t *testing.T) {
 	equal(t, messages.Load(), 0)
 	failsWith(t, repeat("id"), "connection_lost")
 }
+
+func TestCallersThatOnlyCancelLeaveAFrozenNode(t *testing.T) {
+	for name, opens := range map[string]bool{"silent stream": true, "unanswered upgrade": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			// The node that gets the first request is frozen, and the other one refuses every request.
+			var frozen atomic.Value
+			serve := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if frozen.CompareAndSwap(nil, r.Host); frozen.Load() != r.Host {
+					http.Error(w, `{"error":{"code":"forbidden","message":"no"}}`, http.StatusForbidden)
+					return
+				}
+				if opens {
+					conn := must(websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{"dynamokv.v1"}}))
+					defer conn.CloseNow()
+					conn.Write(ctx, websocket.MessageBinary, []byte{0, 0, 0, 8, 0, 5, 0, 0, 0, 0, 0, 0})
+				}
+				<-t.Context().Done()
+			})
+			first, second := httptest.NewServer(serve), httptest.NewServer(serve)
+			t.Cleanup(first.Close)
+			t.Cleanup(second.Close)
+			db := must(New(Config{Endpoints: []string{first.URL, second.URL}}))
+			defer db.Close()
+			aborted := 0
+			for range 20 {
+				short, cancel := context.WithCancel(ctx)
+				time.AfterFunc(400*time.Millisecond, cancel)
+				if _, err := db.Get(short, "b", "k"); !errors.Is(err, &Error{Code: "forbidden"}) {
+					failsWith(t, err, "aborted")
+					aborted++
+				}
+			}
+			// Three calls last long enough to notice, and one more tries the node after each cooldown.
+			if aborted == 0 || aborted > 8 {
+				t.Errorf("%d of 20 calls went to the frozen node", aborted)
+			}
+		})
+	}
+}

@@ -28,9 +28,10 @@ const (
 	upgradePatience = time.Second
 	// A stream that has owed a message for this long is silent, even if its callers cancel before any timeout.
 	maxSilence = time.Second
-	// How long a write that has timed out, or was canceled, waits for the node to confirm that it will not start.
-	timeoutGrace = 250 * time.Millisecond
-	cancelGrace  = 50 * time.Millisecond
+	// How long a write that has timed out waits for the node to confirm that it will not start. One that was canceled
+	// waits for twice the stream's latency, within these bounds.
+	timeoutGrace   = 250 * time.Millisecond
+	minCancelGrace = 50 * time.Millisecond
 )
 
 var (
@@ -41,8 +42,8 @@ var (
 // A streamer sends attempts to one endpoint. Most of the time, it has one stream.
 type streamer struct {
 	url, caFile    string
-	maxStreams     int // With this many that are silent, no further one is opened.
-	window         *queue
+	maxStreams     int    // With this many that are silent, no further one is opened.
+	reads, writes  *queue // The window applies to each, so that slow writes hold up no read.
 	burst          *burst
 	pace           *pace
 	answersPlainly func(context.Context, login) bool
@@ -115,7 +116,7 @@ func (s *streamer) start(a *streamedAttempt, login login) *stream {
 	if login != s.login {
 		s.retireAll()
 		s.login, s.fallsBack = login, false
-		s.window.setLimit(cmp.Or(s.window.currentLimit(), initialWindow))
+		s.setWindow(cmp.Or(s.window(), initialWindow))
 	}
 	if s.fallsBack {
 		if len(s.streams) == 0 && time.Now().After(s.refusedUntil) {
@@ -161,7 +162,7 @@ func (st *stream) abandon(a *streamedAttempt, reason error, isOverdue bool) {
 	}
 }
 
-// awaitStop returns when an abandoned attempt has ended. If that takes too long, it takes the mutex and resets the stream.
+// awaitStop takes the mutex, and returns when an abandoned attempt has ended. If that takes too long, it resets the stream.
 func (st *stream) awaitStop(ctx context.Context, a *streamedAttempt, deadline time.Time) {
 	left := time.Until(deadline)
 	if left/2 > st.pace.needed() {
@@ -169,6 +170,9 @@ func (st *stream) awaitStop(ctx context.Context, a *streamedAttempt, deadline ti
 	}
 	grace, cancel := context.WithTimeout(context.Background(), min(timeoutGrace, left))
 	defer cancel()
+	st.mutex.Lock()
+	cancelGrace := max(minCancelGrace, 2*st.latency)
+	st.mutex.Unlock()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(cancelGrace, cancel) })()
 	select {
 	case <-a.done:
@@ -204,7 +208,7 @@ func (st *stream) bypass() {
 	}
 	if st.isNeeded() {
 		st.fallsBack = true
-		st.window.setLimit(0)
+		st.setWindow(0)
 	}
 	st.unsent = nil
 	for _, a := range st.attempts {
@@ -219,7 +223,7 @@ func (s *streamer) refuse(r *refusal) {
 		memory = failureMemory
 	}
 	s.fallsBack, s.refusedUntil = true, time.Now().Add(memory)
-	s.window.setLimit(0)
+	s.setWindow(0)
 }
 
 // close closes each stream after its last response.
@@ -243,19 +247,43 @@ func (s *streamer) isAlive() bool {
 	return slices.ContainsFunc(s.streams, (*stream).works)
 }
 
+// isUnresponsive reports whether calls depend on a stream that is silent, or whose upgrade is overdue.
+func (s *streamer) isUnresponsive() bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return !s.fallsBack && slices.ContainsFunc(s.streams, func(st *stream) bool {
+		return st.isSilent || (!st.isOpen && time.Since(st.began) > upgradePatience)
+	})
+}
+
+// window returns 0 if there is none.
+func (s *streamer) window() int { return s.reads.currentLimit() }
+
+func (s *streamer) setWindow(limit int) {
+	s.reads.setLimit(limit)
+	s.writes.setLimit(limit)
+}
+
+func (s *streamer) queueFor(call *call) *queue {
+	if call.isStamped() {
+		return s.writes
+	}
+	return s.reads
+}
+
 // isCrowded reports whether the node has so many clients that it grants each only a few calls.
 func (s *streamer) isCrowded() bool {
-	window := s.window.currentLimit()
+	window := s.window()
 	return window > 0 && window < crowdedWindow
 }
 
 // isFull reports whether an endpoint with this many attempts should leave the next one to another (rule 26).
 func (s *streamer) isFull(attempts int) bool {
-	window := s.window.currentLimit()
+	window := s.window()
 	return window > 0 && attempts >= min(maxTogether, window)
 }
 
 // keepsTurn reports whether the endpoint that has got the last attempt should get the next one too (rule 26).
 func (s *streamer) keepsTurn(attempts int) bool {
-	return !s.wasSentAway.Swap(false) && s.window.currentLimit() > 0 && (s.isCrowded() || !s.isFull(attempts))
+	return !s.wasSentAway.Swap(false) && s.window() > 0 && (s.isCrowded() || !s.isFull(attempts))
 }
