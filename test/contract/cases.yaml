@@ -220,14 +220,12 @@ cases:
         told: { code: overloaded, maybeApplied: false }
 
   - name: a node without peers fails no call, and is avoided
-    over: either
     endpoints: 3
     calls: [get, put]
     steps:
       - { breaks: *isolated, times: 400, always: ok, atMostBroken: 60 }
 
   - name: so is a node that is not in the ring
-    over: either
     endpoints: 3
     calls: [put]
     steps:
@@ -241,13 +239,11 @@ cases:
       - { breaks: silence, times: 400, always: ok, atMostBroken: 60 }
 
   - name: a bad node behind a load balancer does not exhaust the budget
-    over: either
     calls: [get]
     steps:
       - { times: 400, requests: [{ gets: *isolated }, { gets: ok }] }
 
   - name: calls that fail on every endpoint, as with an unreachable pr, do not make others fail
-    over: either
     endpoints: 3
     calls: [get]
     steps:
@@ -256,14 +252,12 @@ cases:
       - { waitMs: 1000, times: 6, always: ok }
 
   - name: the budget limits the retries of calls that a cluster sheds
-    over: either
     endpoints: 3
     calls: [get]
     steps:
       - { times: 200, always: *overloaded, atMost: 420, told: { code: overloaded, maybeApplied: false } }
 
   - name: and of calls that miss their quorum everywhere
-    over: either
     endpoints: 3
     calls: [get]
     steps:
@@ -273,7 +267,6 @@ cases:
         told: { code: quorum_unreachable, maybeApplied: false }
 
   - name: even if every endpoint has failed before
-    over: either
     endpoints: 3
     calls: [get]
     steps:
@@ -478,7 +471,7 @@ overload:
     atMostAbandoned: 128
 
   - name: after a cancellation, free slots do not wait for a slow call to end
-    over: plain
+    over: both
     before: [{ times: 1, takesMs: 4000 }, { times: 63 }, { times: 1, deadlineMs: 400 }]
     times: 2
     everyMs: 150

@@ -271,7 +271,9 @@ class CaseRun {
       body.toString(),
     ];
     expect(essence(request)).to.deep.equal(essence(first));
-    expect(request.call !== undefined, "on a stream").to.equal(this.#transport.isStreamed);
+    // The reset of a silent stream cuts other calls off, which go on as plain requests.
+    if (this.#broken !== "silence" || !this.#transport.isStreamed)
+      expect(request.call !== undefined, "on a stream").to.equal(this.#transport.isStreamed);
     expect(request.headers.authorization).to.equal(`Basic ${CREDENTIALS}`);
     const id = request.headers["x-dynamo-request-id"];
     expect(id, "request ID").to.match(/^[!-~]{16,64}$/);

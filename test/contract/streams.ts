@@ -81,6 +81,13 @@ class Scene {
     return { ...this.held[index]!, key, reply };
   }
 
+  /** Makes the client reset its stream, by canceling a write that gets no confirmation. It works once per client. */
+  async provokeReset(): Promise<void> {
+    const { reply } = await this.hold("put", { cancelable: true });
+    await this.run("cancel");
+    await reply;
+  }
+
   requestsFor(key: string): RecordedRequest[] {
     return this.servers.flatMap(({ requests }) => requests.filter((request) => keyOf(request) === key));
   }
@@ -365,6 +372,54 @@ export function describeStreams(commandLine: string): void {
         expect(scene.requestsFor(put.key)).to.have.length(1);
       });
 
+      test("a canceled write waits longer for the confirmation of a distant node, and so cuts no call off", async (scene) => {
+        await scene.ok("put");
+        const slow = times(8, (i) => scene.ok("get", `held-${i}`));
+        await scene.expectHeld(8);
+        for (const each of scene.held) each.release();
+        await Promise.all(slow);
+        const other = await scene.hold("get");
+        const put = await scene.hold("put", { cancelable: true });
+        await scene.run("cancel");
+        await sleep(100);
+        put.call.confirmCancel();
+        expect((await put.reply).error).to.include({ code: "aborted" });
+        other.release();
+        expect((await other.reply).error).to.equal(undefined);
+        expect(scene.requestsFor(other.key)).to.have.length(1);
+        expect(put.call.stream.isEnded, "the stream has ended").to.equal(false);
+      });
+
+      for (const [window, transport] of [
+        [8, "as a plain request"],
+        [7, "on a stream"],
+      ] as const)
+        test(`with a window of ${window}, a call that is cut off goes on ${transport}`, async (scene) => {
+          scene.server.streams.grant(window);
+          const others = [await scene.hold("get"), await scene.hold("put")];
+          await scene.provokeReset();
+          for (const { key, reply } of others) {
+            expect((await reply).error).to.equal(undefined);
+            expect(scene.requestsFor(key).map(({ call }) => call !== undefined)).to.deep.equal([
+              true,
+              transport === "on a stream",
+            ]);
+          }
+        });
+
+      test("a call that is cut off in its last retry gets another attempt", async (scene) => {
+        scene.holds = (request) => keyOf(request) === "last" && scene.held.length < 5;
+        const get = scene.run("get", "last");
+        for (let i = 0; i < 4; i++) {
+          await until(() => scene.held.length > i);
+          scene.held[i]!.release(errorResponse(503, { code: "overloaded", maybeApplied: false }));
+        }
+        await until(() => scene.held.length === 5);
+        await scene.provokeReset();
+        expect((await get).error).to.equal(undefined);
+        expect(scene.requestsFor("last")).to.have.length(6);
+      });
+
       test("a read returns without a confirmation, and its late response reaches no other call", async (scene) => {
         const get = await scene.hold("get", { cancelable: true });
         await scene.run("cancel");
@@ -426,6 +481,26 @@ export function describeStreams(commandLine: string): void {
         await Promise.all(gets);
         expect(scene.server.requests).to.have.length(17);
       });
+
+      for (const [slow, other] of [
+        ["put", "get"],
+        ["get", "put"],
+      ] as const)
+        test(`is separate for reads and writes, so a ${other} does not wait for slow ${slow}s`, async (scene) => {
+          scene.server.streams.grant(2);
+          await scene.ok("get");
+          scene.holds = (request) => keyOf(request).startsWith("slow");
+          const calls = times(6, (i) => scene.ok(slow, `slow-${i}`));
+          await scene.expectHeld(2);
+          calls.push(scene.ok(other, "other"));
+          await until(`the ${other} has arrived`, () => scene.requestsFor("other").length > 0, {
+            timeoutMs: 5_000,
+          });
+          expect(scene.held, "slow calls that have arrived").to.have.length(2);
+          scene.holds = () => false;
+          for (const each of scene.held) each.release();
+          await Promise.all(calls);
+        });
 
       test(
         "the excess waits for longer than its timeout, and a call that is canceled there is never sent",

@@ -128,6 +128,7 @@ export class ScriptedStream {
     if (this.open.has(call)) return `call ${call} is open`;
     if (body.length > MAX_FRAME_BODY_BYTES) return "the body is too long for a stream";
     if (!/^[A-Z]+ \/v1\/\S+$/.test(first) || /[?&]wait_ms=/.test(first)) return `the request ${first}`;
+    if (new Set(headers.map((line) => line.split(":")[0])).size < headers.length) return "a repeated header";
     const isBad = (line: string): boolean =>
       !/^[^A-Z: ]+:(?! )/.test(line) || FORBIDDEN_HEADERS.includes(line.split(":")[0]!);
     return headers.filter((line) => isBad(line)).map((line) => `the header ${line.split(":")[0]}`)[0];
