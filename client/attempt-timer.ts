@@ -38,9 +38,9 @@ export class AttemptTimer {
     signal?.addEventListener("abort", this, { once: true });
   }
 
-  /** Counts the timeout from now. */
-  restart(): void {
-    this.#startedMs = performance.now();
+  /** Counts the timeout from `sinceMs`. */
+  restart(sinceMs = performance.now()): void {
+    this.#startedMs = sinceMs;
     if (this.#timeout !== undefined) this.#setTimeout();
   }
 

@@ -1,6 +1,12 @@
 import { context, propagation } from "@opentelemetry/api";
 import { type AttemptLimits, AttemptTimer } from "./attempt-timer.ts";
-import { type HttpConnections, type HttpResponse, type TlsOptions, TransportError } from "./http.ts";
+import {
+  type HttpConnections,
+  type HttpResponse,
+  mergeHeaders,
+  type TlsOptions,
+  TransportError,
+} from "./http.ts";
 import { CallQueue, type QueuedRequest } from "./queue.ts";
 import { Stream, type StreamRequest } from "./stream.ts";
 
@@ -62,14 +68,18 @@ export class Channels {
 
 /** The way to one endpoint for the attempts that fit into a stream. */
 export class Channel {
-  readonly window: CallQueue;
   /** When anything has last come from the endpoint. */
   heardMs = -Infinity;
   readonly #endpoint: string;
   readonly #shared: Shared;
+  /** Each kind has the whole window, as in the node's admission control, so that slow writes block no read. */
+  readonly #reads: CallQueue;
+  readonly #writes: CallQueue;
+  readonly #latency = {};
   /** The latest stream, and what it was opened with. */
   #current:
-    { readonly stream: Stream; readonly identity: string; readonly ca: string | undefined } | undefined;
+    | { readonly stream: Stream; readonly login: string | undefined; readonly ca: string | undefined }
+    | undefined;
   #isPlain = false;
   #refusedUntilMs = 0;
   #hasGoneAway = false;
@@ -77,7 +87,9 @@ export class Channel {
   constructor(endpoint: string, shared: Shared) {
     this.#endpoint = endpoint;
     this.#shared = shared;
-    this.window = new CallQueue({ maxConcurrency: FIRST_WINDOW, queueTimeoutMs: shared.queueTimeoutMs });
+    const limits = { maxConcurrency: FIRST_WINDOW, queueTimeoutMs: shared.queueTimeoutMs };
+    this.#reads = new CallQueue(limits);
+    this.#writes = new CallQueue(limits);
   }
 
   /** True from an upgrade that was refused or is overdue until a stream opens, for which no attempt waits meanwhile. */
@@ -85,14 +97,20 @@ export class Channel {
     return this.#isPlain;
   }
 
+  get isCrowded(): boolean {
+    return this.#reads.limit < CROWDED_WINDOW;
+  }
+
+  windowFor({ method }: QueuedRequest): CallQueue {
+    return method === "GET" || method === "HEAD" ? this.#reads : this.#writes;
+  }
+
   /** Whether the next call should come here too, so that it can share a message. It answers `go away` once. */
-  keepsCalls(): boolean {
-    const { limit, size } = this.window;
+  keepsCalls(request: QueuedRequest): boolean {
+    const { limit, size } = this.windowFor(request);
     const hasGoneAway = this.#hasGoneAway;
     this.#hasGoneAway = false;
-    return (
-      !hasGoneAway && !this.#isPlain && (limit < CROWDED_WINDOW || size < Math.min(limit, FULL_ATTEMPTS))
-    );
+    return !hasGoneAway && !this.#isPlain && (this.isCrowded || size < Math.min(limit, FULL_ATTEMPTS));
   }
 
   /**
@@ -100,13 +118,13 @@ export class Channel {
    * frozen, or has been silent for the attempt's time.
    */
   async waitForWindow(request: QueuedRequest, limits: AttemptLimits, waitedMs: number): Promise<void> {
-    const { turn, withdraw } = this.window.wait(request, waitedMs);
+    const { turn, withdraw } = this.windowFor(request).wait(request, waitedMs);
     let sinceMs = performance.now();
     const timer = new AttemptTimer({ ...limits, signal: undefined }, (cause, message) => {
       if (cause === "frozen" || this.heardMs <= sinceMs)
         return withdraw(new TransportError("timeout", false, message));
-      sinceMs = performance.now();
-      timer.restart();
+      sinceMs = this.heardMs;
+      timer.restart(sinceMs);
     });
     try {
       await turn;
@@ -116,14 +134,18 @@ export class Channel {
   }
 
   /**
-   * Like `HttpConnections.send`.
+   * Like `HttpConnections.send`, but the names of all headers must be in lowercase.
    *
-   * @param own those of the request's headers that are the application's, which a proxy may need to see in an upgrade
+   * @param own those of the request's headers that are the application's, which a proxy may need to see in an upgrade,
+   *   or undefined if it must see them in each request
    */
-  async send(request: StreamRequest, own: Headers): Promise<HttpResponse> {
+  async send(request: StreamRequest, own: Headers | undefined): Promise<HttpResponse> {
     const { connections, isClosed } = this.#shared;
-    const head = isClosed || request.signal?.aborted ? undefined : formatHead(request);
-    const stream = head === undefined ? undefined : this.#streamFor(own);
+    const head = own && formatHead(request);
+    // If the application's headers rule out every stream, none will ever raise the first window.
+    if (head === undefined && !this.#current?.stream.isUsable) this.#isPlain = true;
+    const stream =
+      head === undefined || isClosed || request.signal?.aborted ? undefined : this.#streamFor(own!);
     const startedMs = performance.now();
     const streamed = await stream?.send(head!, request);
     if (streamed !== undefined) return streamed;
@@ -131,20 +153,24 @@ export class Channel {
     const response = await connections.send({ ...request, timeoutMs });
     this.heardMs = performance.now();
     // An endpoint that answers this, but not the earlier upgrade, is not merely slow.
-    if (this.#isPlain) this.window.limit = Infinity;
+    if (this.#isPlain) this.#setWindow(Infinity);
     return response;
+  }
+
+  #setWindow(size: number): void {
+    this.#reads.limit = this.#writes.limit = size;
   }
 
   /** Opens a stream if it is time to. Returns undefined while attempts are plain requests. */
   #streamFor(headers: Headers): Stream | undefined {
     const ca = typeof this.#shared.ca === "function" ? this.#shared.ca() : this.#shared.ca;
-    const identity = identityOf(headers);
+    const login = headers["authorization"];
     const current = this.#current;
-    const isSame = current?.identity === identity && current.ca === ca;
+    const isSame = current !== undefined && current.login === login && current.ca === ca;
     if (!isSame) [this.#isPlain, this.#refusedUntilMs] = [false, 0];
     if (!isSame || (!current.stream.isUsable && performance.now() >= this.#refusedUntilMs)) {
       current?.stream.retire();
-      this.#current = { stream: this.#open(headers, ca), identity, ca };
+      this.#current = { stream: this.#open(headers, ca), login, ca };
     }
     return this.#isPlain ? undefined : this.#current!.stream;
   }
@@ -155,19 +181,20 @@ export class Channel {
       endpoint: this.#endpoint,
       ca,
       headers,
-      isBusy: () => this.window.size > 0,
+      latency: this.#latency,
+      isBusy: () => this.#reads.size + this.#writes.size > 0,
       onMessage: () => (this.heardMs = performance.now()),
       onWindow: (size) => {
         if (!isCurrent()) return;
         this.#isPlain = false;
-        this.window.limit = size;
+        this.#setWindow(size);
       },
       onGoAway: () => (this.#hasGoneAway ||= isCurrent()),
       onRefused: (status = 500) => {
         if (!isCurrent()) return;
         this.#isPlain = true;
         this.#refusedUntilMs = performance.now() + (status >= 500 ? BRIEFLY_REFUSED_MS : REFUSED_MS);
-        this.window.limit = Infinity;
+        this.#setWindow(Infinity);
       },
       onOverdue: () => (this.#isPlain ||= isCurrent()),
       onEnd: () => this.#shared.streams.delete(stream),
@@ -177,18 +204,10 @@ export class Channel {
   }
 }
 
-/** These apply to every call of a stream, so only its upgrade has them. */
-const UPGRADE_HEADER = /^(?:authorization|host)$/i;
 /** A name in lowercase, other than those that describe a connection. */
 const FRAME_HEADER =
-  /^(?!(?:content-length|transfer-encoding|expect|connection|upgrade|keep-alive)$)[\w!#$%&'*+.^`|~-]+$/;
+  /^(?!(?:host|content-length|transfer-encoding|expect|connection|upgrade|keep-alive)$)[\w!#$%&'*+.^`|~-]+$/;
 const HEADER_VALUE = /^(?![\t ])[\t\x20-\x7e\x80-\xff]*$(?<![\t ])/;
-
-function identityOf(headers: Headers): string {
-  let identity = "";
-  for (const name in headers) if (UPGRADE_HEADER.test(name)) identity += `${headers[name]}\n`;
-  return identity;
-}
 
 /**
  * Adds the caller's trace, which OpenTelemetry's instrumentation of undici adds only to plain requests. Without an SDK
@@ -197,9 +216,7 @@ function identityOf(headers: Headers): string {
 function withTrace(headers: Headers): Headers {
   const trace: Record<string, string> = {};
   propagation.inject(context.active(), trace);
-  if (Object.keys(trace).length === 0) return headers;
-  for (const name in headers) delete trace[name.toLowerCase()];
-  return { ...trace, ...headers };
+  return Object.keys(trace).length === 0 ? headers : mergeHeaders(trace, headers);
 }
 
 /** Returns undefined if a frame cannot hold the request. As a plain one, it works or gets the usual error. */
@@ -209,11 +226,11 @@ function formatHead(request: StreamRequest): string | undefined {
   let head = `${method} ${path}`;
   if (!/^[!-~]+$/.test(path)) return undefined;
   for (const name in headers) {
-    if (UPGRADE_HEADER.test(name)) continue;
-    const [lowercase, value] = [name.toLowerCase(), headers[name]];
-    if (!FRAME_HEADER.test(lowercase) || typeof value !== "string" || !HEADER_VALUE.test(value))
-      return undefined;
-    head += `\n${lowercase}:${value}`;
+    // It applies to every call of a stream, so only the upgrade has it.
+    if (name === "authorization") continue;
+    const value = headers[name];
+    if (!FRAME_HEADER.test(name) || typeof value !== "string" || !HEADER_VALUE.test(value)) return undefined;
+    head += `\n${name}:${value}`;
   }
   return head.length <= MAX_HEAD_LENGTH ? head : undefined;
 }

@@ -36,6 +36,7 @@ import {
   namePath,
   parseJson,
   buildQuery,
+  mergeHeaders,
 } from "./http.ts";
 import { Lease, type LeaseRequests } from "./lease.ts";
 import {
@@ -942,12 +943,14 @@ function createHeaderSource({
   let current = user === undefined ? "" : read();
   let previous: string | undefined;
   return () => {
-    const extra = typeof headers === "function" ? headers() : headers;
+    const extra = mergeHeaders(typeof headers === "function" ? headers() : headers);
+    // The application's own Authorization is for a proxy, and may be valid for only one request.
+    if ("authorization" in extra) return { headers: extra, isPlain: true };
     if (user === undefined) return { headers: extra };
     const latest = read();
     if (latest !== current) [previous, current] = [current, latest];
     const withPassword = (secret: string): RequestHeaders => ({
-      Authorization: `Basic ${Buffer.from(`${user}:${secret}`).toString("base64")}`,
+      authorization: `Basic ${Buffer.from(`${user}:${secret}`).toString("base64")}`,
       ...extra,
     });
     return {

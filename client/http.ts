@@ -405,6 +405,13 @@ const ENCODED: readonly string[] = Array.from({ length: 256 }, (_, byte) => {
     : `%${byte.toString(16).toUpperCase().padStart(2, "0")}`;
 });
 
+/** Returns the headers with their names in lowercase. A later one replaces an earlier one, however it is spelled. */
+export function mergeHeaders(...sets: (HttpRequest["headers"] | undefined)[]): HttpRequest["headers"] {
+  const merged: Record<string, string> = {};
+  for (const headers of sets) for (const name in headers) merged[name.toLowerCase()] = headers[name]!;
+  return merged;
+}
+
 /** Builds a query string without the "?", omitting undefined parameters. Values must already be escaped. */
 export function buildQuery(parameters: Readonly<Record<string, string | number | undefined>>): string {
   let query = "";

@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import { CLUSTER_HEADER, type RoutingTable } from "../common/api/http.ts";
 import { parseEndpoint } from "./endpoints.ts";
 import { DynamoError } from "./errors.ts";
-import { type HttpConnections, TransportError } from "./http.ts";
+import { type HttpConnections, TransportError, mergeHeaders } from "./http.ts";
 
 /**
  * Sends a call's first attempt straight to an owner of its key, which saves a hop (Dynamo §6.4). The rules are under
@@ -144,7 +144,7 @@ export class Router {
         method: "HEAD",
         endpoint: member.endpoint,
         path: "/v1/time",
-        headers: { ...this.#deps.getHeaders().headers, ...headers },
+        headers: mergeHeaders(this.#deps.getHeaders().headers, headers),
         body: undefined,
         timeoutMs: PROBE_MS,
         signal: undefined,

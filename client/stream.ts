@@ -24,8 +24,11 @@ import {
 /** One WebSocket that carries many attempts: rules 22, 27 and 28 of docs/reference/client-contract.md. */
 
 const IDLE_MS = 50_000;
-/** How long a write that the application has canceled waits for the node's confirmation. */
-const ABORTED_WAIT_MS = 50;
+/** A write that the application has canceled waits two latencies for the node's confirmation, within these bounds. */
+const MIN_CANCEL_WAIT_MS = 50;
+export const MAX_CANCEL_WAIT_MS = 250;
+/** The weight of the newest response in the smoothed latency. */
+const LATENCY_WEIGHT = 0.25;
 /** A canceled call leaves a stream that has owed a message for this long, because short deadlines preempt every timeout. */
 const SILENT_MS = 1_000;
 const CLOSE_TIMEOUT_MS = 250;
@@ -42,6 +45,8 @@ export interface StreamOptions {
   readonly ca: string | undefined;
   /** Those of the upgrade. */
   readonly headers: Readonly<Record<string, string>>;
+  /** The smoothed latency, which the endpoint's streams share and update. The first upgrade seeds it. */
+  readonly latency: { ms?: number };
   /** Whether a call is waiting for this endpoint. */
   readonly isBusy: () => boolean;
   readonly onMessage: () => void;
@@ -62,6 +67,7 @@ interface Exchange {
   readonly reject: (error: TransportError) => void;
   /** How many messages the stream had received when the request was sent. Undefined until then. */
   sentAfter: number | undefined;
+  sentMs: number;
   readonly parts: Uint8Array[];
   partBytes: number;
   /** Set once a write has been given up. It ends with this error, unless its response comes first. */
@@ -74,6 +80,7 @@ export class Stream {
   readonly #connector: Connector;
   readonly #exchanges = new Map<number, Exchange>();
   readonly #idleTimer = setTimeout(() => this.#exchanges.size === 0 && this.retire(), IDLE_MS).unref();
+  readonly #startedMs = performance.now();
   #socket: Socket | undefined;
   #webSocket: WebSocket | undefined;
   /** The frames of the next message. */
@@ -124,6 +131,7 @@ export class Stream {
         resolve,
         reject,
         sentAfter: undefined,
+        sentMs: 0,
         parts: [],
         partBytes: 0,
         canceled: undefined,
@@ -190,14 +198,17 @@ export class Stream {
 
   #flush(): void {
     if (this.#webSocket!.readyState !== WebSocket.OPEN) return;
+    const nowMs = performance.now();
     const frames = this.#outbox.filter(({ type, call }) => {
       if (type !== FrameType.request) return true;
       const exchange = this.#exchanges.get(call);
-      if (exchange !== undefined) exchange.sentAfter = this.#messages;
-      return exchange !== undefined;
+      if (exchange === undefined) return false;
+      exchange.sentAfter = this.#messages;
+      exchange.sentMs = nowMs;
+      return true;
     });
     this.#outbox = [];
-    if (frames.length > 0) this.#owedSinceMs = Math.min(this.#owedSinceMs, performance.now());
+    if (frames.length > 0) this.#owedSinceMs = Math.min(this.#owedSinceMs, nowMs);
     for (const message of encodeMessages(frames)) this.#webSocket!.send(message);
   }
 
@@ -221,6 +232,7 @@ export class Stream {
     this.#options.onWindow(size);
     if (this.#isOpen) return;
     this.#isOpen = true;
+    this.#options.latency.ms ??= performance.now() - this.#startedMs;
     setImmediate(() => this.#flush());
   }
 
@@ -244,6 +256,8 @@ export class Stream {
     if (type === FrameType.part) return;
     const response = parseResponse(head, join(exchange.parts, exchange.partBytes));
     if (response === undefined) return this.#failAsInvalid("a response without a status");
+    const { latency } = this.#options;
+    latency.ms! += (performance.now() - exchange.sentMs - latency.ms!) * LATENCY_WEIGHT;
     this.#remove(exchange);
     exchange.resolve(response);
   }
@@ -274,7 +288,12 @@ export class Stream {
       const reason = `the stream to ${request.endpoint} was reset to stop another call`;
       this.#fail("cut_off", reason);
     };
-    const waitMs = cause === "aborted" ? ABORTED_WAIT_MS : isSilent ? 0 : request.cancelWaitMs;
+    // The attempt's timer keeps running after an abort, so that wait cannot outlast the call's time either.
+    const abortedMs = Math.min(
+      Math.max(2 * this.#options.latency.ms!, MIN_CANCEL_WAIT_MS),
+      MAX_CANCEL_WAIT_MS,
+    );
+    const waitMs = cause === "aborted" ? abortedMs : isSilent ? 0 : request.cancelWaitMs;
     // After a stall of this process, the timer fires before the event loop has seen the confirmation.
     canceled.timers.push(setTimeout(() => setImmediate(reset), waitMs));
   }

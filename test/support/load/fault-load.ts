@@ -189,11 +189,11 @@ export class FaultLoad {
 
   readonly #countPlain = (message: unknown): void => {
     const { headers } = (message as { request: { headers: string[] } }).request;
-    this.#countAttempt(headers[headers.indexOf(REQUEST_ID_HEADER) + 1]!);
+    this.#countAttempt(headers[headers.indexOf(REQUEST_ID_HEADER.toLowerCase()) + 1]!);
   };
 
   readonly #countStreamed = (message: unknown): void =>
-    this.#countAttempt((message as StreamedAttempt).request.headers[REQUEST_ID_HEADER] ?? "");
+    this.#countAttempt((message as StreamedAttempt).request.headers[REQUEST_ID_HEADER.toLowerCase()] ?? "");
 
   #countAttempt(requestId: string): void {
     for (const { history } of this.workloads) {

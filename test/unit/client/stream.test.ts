@@ -1,5 +1,6 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { execFile } from "node:child_process";
+import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { type Context, context, type ContextManager, propagation, ROOT_CONTEXT } from "@opentelemetry/api";
 import { expect } from "chai";
@@ -47,17 +48,61 @@ describe("DynamoClient: streams", () => {
 
   it("sends the application's headers with the upgrade and each call, and lets no line break into a frame", async () => {
     let tenant = "a";
-    const db = connect({ headers: () => ({ Authorization: "Bearer shop", "X-Tenant": tenant }) });
+    const db = connect({ headers: () => ({ "X-Tenant": tenant }) });
     await db.get("b", "k");
     tenant = "b";
     await db.get("b", "k");
     expect(server.streams.upgrades.map(({ headers }) => headers["x-tenant"])).to.deep.equal(["a"]);
-    expect(server.requests[1]!.headers).to.include({ authorization: "Bearer shop", "x-tenant": "b" });
+    expect(server.requests[1]!.headers).to.include({ "x-tenant": "b" });
     const error = await db
       .put("b", "k", "v", { ifMatch: '"1"\nx-dynamo-attempt:2' })
       .catch((thrown: unknown) => thrown);
     expect(error).to.include({ code: "invalid_argument", maybeApplied: false });
     expect(server.requests).to.have.length(2);
+  });
+
+  for (const stream of [true, false])
+    it(`replaces the application's headers with its own, however they are spelled (stream: ${stream})`, async () => {
+      const headers = {
+        accept: "*/*",
+        "CONTENT-TYPE": "a/b",
+        "x-dynamo-request-id": "mine",
+        "x-a": "1",
+        "X-A": "2",
+      };
+      const db = connect({ stream, headers });
+      await db.get("b", "k", { requestId: "read" });
+      await db.put("b", "k", "v");
+      const [get, put] = [server.requests[0], server.requests.at(-1)];
+      expect(get!.call !== undefined, "on a stream").to.equal(stream);
+      expect(get!.headers).to.include({ "x-dynamo-request-id": "read", "x-a": "2" });
+      expect(get!.headers.accept).to.not.include("*/*");
+      expect(put!.headers["content-type"]).to.match(/^text\/plain/);
+    });
+
+  for (const name of ["Authorization", "authorization", "Host", "Connection"])
+    it(`sends plain requests without a window if the application sets ${name}`, async () => {
+      let count = 0;
+      const value = () => (name === "Connection" ? "keep-alive" : `v${++count}`);
+      const db = connect({ user: "shop", password: "secret", headers: () => ({ [name]: value() }) });
+      await db.get("b", "k");
+      expect(server.requests[0]!.headers[name.toLowerCase()]).to.be.oneOf(["v1", "keep-alive"]);
+      for (let i = 0; i < 10; i++) db.get("b", "stuck").catch(() => undefined);
+      await until(() => server.requests.length === 11);
+      expect(server.streams.upgrades).to.have.length(0);
+    });
+
+  it("counts an attempt's wait for the window from the endpoint's last answer", async () => {
+    server.streams.grant(1);
+    const db = connect({ retries: 0 });
+    await db.get("b", "k");
+    db.get("b", "stuck").catch(() => undefined);
+    const waiting = db.get("b", "k", { timeoutMs: 1_500 }).catch((thrown: unknown) => thrown);
+    await sleep(100);
+    server.streams.grant(1);
+    const heardMs = performance.now();
+    expect(await waiting).to.include({ code: "timeout" });
+    expect(performance.now() - heardMs).to.be.within(1_450, 2_400);
   });
 
   it("fails a call that waits too long for the window, and resets the stream of a write when it is closed", async () => {
