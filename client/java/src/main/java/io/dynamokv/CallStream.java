@@ -36,6 +36,8 @@ final class CallStream extends WebSocketListener {
   private static final long MAX_SILENCE_MS = 1_000;
   /** How long a write waits for the reading thread to let go of a closed socket, which only then is reset. */
   private static final long RESET_MS = 50;
+  /** A canceled write waits for its confirmation for twice the latency, but at least this long. */
+  private static final long MIN_CONFIRM_MS = 50;
   private static final int NORMAL_CLOSURE = 1000;
   private static final long NOTHING_OWED = Long.MAX_VALUE;
 
@@ -48,6 +50,7 @@ final class CallStream extends WebSocketListener {
   /** By number, including those that are unsent. */
   private final Map<Integer, OpenCall> calls = new HashMap<>();
   private final List<OpenCall> unsent = new ArrayList<>();
+  private final long beganMs = monotonicMs();
   private WebSocket socket;
   private CompletableFuture<Void> idleTimer;
   private State state = State.OPENING;
@@ -62,6 +65,8 @@ final class CallStream extends WebSocketListener {
   private boolean isFlushPending;
   private int lastNumber;
   private long messagesReceived;
+  /** Smoothed. It starts with the time that the stream took to open. */
+  private double latencyMs;
   private long lastUsedMs = monotonicMs();
   /** When the first request after the last message was sent. */
   private long owedSinceMs = monotonicMs();
@@ -89,6 +94,11 @@ final class CallStream extends WebSocketListener {
     return isBypassed;
   }
 
+  /** Whether it has owed a message, or its first window, for too long. */
+  synchronized boolean isOverdue() {
+    return monotonicMs() - owedSinceMs >= MAX_SILENCE_MS;
+  }
+
   /** When to try another upgrade, in monotonic time. It is 0 unless this one was refused. */
   long refusedUntilMs() {
     return refusedUntilMs;
@@ -113,7 +123,7 @@ final class CallStream extends WebSocketListener {
 
   /** Rule 24: an endpoint that answers in spite of a pending upgrade is not frozen, and needs no window. */
   synchronized void onPlainResponse() {
-    if (isBypassed) owner.window.setLimit(Integer.MAX_VALUE);
+    if (isBypassed) owner.setWindow(Integer.MAX_VALUE);
   }
 
   synchronized void retire() {
@@ -239,10 +249,11 @@ final class CallStream extends WebSocketListener {
   }
 
   private void grant(long window) {
-    if (!isRetired) owner.window.setLimit(Math.clamp(window, 1, MAX_WINDOW));
+    if (!isRetired) owner.setWindow(Math.clamp(window, 1, MAX_WINDOW));
     if (state != State.OPENING) return;
     state = State.OPEN;
     hasOpened = true;
+    latencyMs = monotonicMs() - beganMs;
     isBypassed = false;
     flush();
   }
@@ -253,7 +264,7 @@ final class CallStream extends WebSocketListener {
       // Rule 23.
       refusedUntilMs = monotonicMs() + (refusal == null || refusal.code() >= 500 ? BRIEF_REFUSAL_MS : REFUSAL_MS);
       isBypassed = true;
-      owner.window.setLimit(Integer.MAX_VALUE);
+      owner.setWindow(Integer.MAX_VALUE);
     }
     reset();
     failAll(isCutOff ? new Exchange.CutOff() : cause);
@@ -273,6 +284,7 @@ final class CallStream extends WebSocketListener {
     private final Frame request;
     /** Includes a renewal. */
     private final boolean isWrite;
+    private final long startMs = monotonicMs();
     private long messagesBefore = messagesReceived;
     /** Null unless the body comes in parts. */
     private Buffer parts;
@@ -297,6 +309,7 @@ final class CallStream extends WebSocketListener {
         return true;
       }
       if (frame.type() == Frame.RESPONSE) reply = frame.toReply(parts == null ? frame.body() : parts.readByteArray());
+      if (reply != null) latencyMs += (monotonicMs() - startMs - latencyMs) / 4;
       return reply != null;
     }
 
@@ -320,9 +333,11 @@ final class CallStream extends WebSocketListener {
     @Override
     void abandon(boolean hasTimedOut, long maxWaitMs) {
       boolean isSilent;
+      long waitMs;
       synchronized (CallStream.this) {
         if (isFinished) return;
-        isSilent = hasTimedOut ? messagesReceived == messagesBefore : monotonicMs() - owedSinceMs >= MAX_SILENCE_MS;
+        isSilent = hasTimedOut ? messagesReceived == messagesBefore : isOverdue();
+        waitMs = hasTimedOut ? maxWaitMs : Math.min(maxWaitMs, Math.max(MIN_CONFIRM_MS, Math.round(2 * latencyMs)));
         if (isSilent && hasOpened) isRetired = true;
         if (isSent) send(Frame.cancel(request.call()));
         else unsent.remove(this);
@@ -332,7 +347,7 @@ final class CallStream extends WebSocketListener {
           return;
         }
       }
-      if (!isSilent) awaitUninterruptibly(maxWaitMs);
+      if (!isSilent) awaitUninterruptibly(waitMs);
       synchronized (CallStream.this) {
         if (isFinished) return;
         isCutOff = true;

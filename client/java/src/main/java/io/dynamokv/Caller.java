@@ -35,9 +35,8 @@ final class Caller {
   private static final long CHECK_MS = 50;
   /** The same in the queue, where thousands of threads may wait. An interrupt is still noticed at once. */
   private static final long QUEUE_CHECK_MS = 1_000;
-  /** How long a write on a stream waits for the node to confirm that it is given up, after a timeout or a cancellation. */
-  private static final long CONFIRM_TIMEOUT_MS = 250;
-  private static final long CONFIRM_CANCEL_MS = 50;
+  /** How long a write on a stream waits for the node to confirm that it is given up, at most. */
+  private static final long MAX_CONFIRM_MS = 250;
   private static final Pattern UNIX_MS = Pattern.compile("\\d{1,15}");
 
   private final Endpoints endpoints;
@@ -163,7 +162,7 @@ final class Caller {
     private final CallQueue.Ticket ticket;
     private final RetryBudget budget;
     /** Whether its attempts use a stream wherever they can get one. */
-    private final boolean isStreamed;
+    private boolean isStreamed;
     private final List<String> tried = new ArrayList<>();
     /** The endpoints whose node errors were retried, and the tokens that those retries took. */
     private final List<String> suspects = new ArrayList<>();
@@ -210,6 +209,11 @@ final class Caller {
           if (failure.maybeApplied) call.attempt++;
           maybeApplied = !failure.rejectsAllAttempts() && (maybeApplied || failure.maybeApplied);
           attempts++;
+          // Rule 27: no other call can cut off a plain request.
+          if (failure.isCutOff() && !connections.streams(endpoint).isCrowded()) isStreamed = false;
+          // Rule 28: callers that cancel early would never let an attempt time out at a frozen node.
+          if (isStreamed && failure.code.equals("aborted") && connections.streams(endpoint).isUnresponsive())
+            endpoints.markDown(endpoint, true);
           boolean fallsBack = route != null && router.record(route, failure.code, failure.isRetriable());
           if (fallsBack && hasTimeAfter(0) && (!failure.code.equals("overloaded") || budget.add(-1))) continue;
           if (failure.reply != null) lastWithReply = failure;
@@ -223,7 +227,7 @@ final class Caller {
     }
 
     private T attemptInWindow(String endpoint) throws Failure {
-      CallQueue window = connections.streams(endpoint).window;
+      CallQueue window = connections.streams(endpoint).queueFor(call);
       CallQueue.Ticket place = window.enter(call, ticket);
       try {
         if (place.turn().getCount() > 0) awaitTurn(window, place.turn(), endpoint);
@@ -385,7 +389,7 @@ final class Caller {
     private void abandon(Exchange exchange) {
       boolean hasTimedOut = !isAborted(call.isCanceled);
       long halfOfRestMs = (deadlineMs - monotonicMs()) / 2;
-      exchange.abandon(hasTimedOut, Math.min(hasTimedOut ? CONFIRM_TIMEOUT_MS : CONFIRM_CANCEL_MS, halfOfRestMs));
+      exchange.abandon(hasTimedOut, Math.min(MAX_CONFIRM_MS, halfOfRestMs));
     }
 
     private Exchange.Attempt toAttempt(Call<?> request, String sentLogin, long timeoutMs) {

@@ -14,13 +14,14 @@ final class Streams {
   /** It counts as crowded, so that a fleet that is starting opens one stream each, and not one to every node. */
   private static final int FIRST_WINDOW = 4;
 
-  /** The attempts that may use the stream take their turns here. */
-  final CallQueue window;
   final String endpoint;
   final OkHttpClient client;
   final Burst burst;
   /** When the endpoint last sent anything, in monotonic time. */
   final AtomicLong answeredMs;
+  /** The attempts that may use the stream take their turns here. The window applies to each, so writes delay no read. */
+  private final CallQueue reads;
+  private final CallQueue writes;
   /** Null before the first. */
   private CallStream current;
   private boolean isClosed;
@@ -30,7 +31,26 @@ final class Streams {
     this.client = client;
     this.burst = burst;
     this.answeredMs = answeredMs;
-    window = new CallQueue(FIRST_WINDOW, queueTimeoutMs);
+    reads = new CallQueue(FIRST_WINDOW, queueTimeoutMs);
+    writes = new CallQueue(FIRST_WINDOW, queueTimeoutMs);
+  }
+
+  CallQueue queueFor(Call<?> call) {
+    return call.isStamped() ? writes : reads;
+  }
+
+  void setWindow(int calls) {
+    reads.setLimit(calls);
+    writes.setLimit(calls);
+  }
+
+  boolean isCrowded() {
+    return reads.limit() < CROWDED_WINDOW;
+  }
+
+  /** Whether the stream is silent or its upgrade is overdue, and no plain requests have taken its place. */
+  synchronized boolean isUnresponsive() {
+    return current != null && current.isOverdue() && reads.limit() != Integer.MAX_VALUE;
   }
 
   /** Sends the attempt on a stream, which it opens if necessary. Returns null if it must be a plain request. */
@@ -43,7 +63,7 @@ final class Streams {
       isInBackground = current.isBypassed();
     } else if (current != null) {
       current.retire();
-      if (current.isBypassed()) window.setLimit(FIRST_WINDOW);
+      if (current.isBypassed()) setWindow(FIRST_WINDOW);
     }
     current = new CallStream(this, attempt.login(), isInBackground);
     return current.open(attempt);
@@ -57,8 +77,7 @@ final class Streams {
   /** Whether the next call should go to this endpoint too, by rule 26. */
   synchronized boolean keepsTurn() {
     if (current != null && (current.isRetired() || current.isBypassed())) return false;
-    int limit = window.limit();
-    return limit < CROWDED_WINDOW || window.size() < Math.min(limit, CallStream.MAX_TOGETHER);
+    return isCrowded() || reads.size() + writes.size() < Math.min(reads.limit(), CallStream.MAX_TOGETHER);
   }
 
   /** The stream ends with its last call. */
