@@ -27,7 +27,7 @@ interface Options {
   readonly only?: readonly string[];
   readonly runs: number;
   readonly deadlineMs: number;
-  readonly slowedCapacity: number;
+  readonly slowedCapacity?: number;
   readonly short?: true;
   readonly commit?: string;
   readonly output: "text" | "json";
@@ -53,9 +53,9 @@ const program = new Command("npm run bench:overload --")
   .option("--deadline-ms <n>", "timeout of a request in an open loop", positive, 1_000)
   .option(
     "--slowed-capacity <n>",
-    "for the shipped clients, slow the nodes to about this many calls per second; lower it if a run is invalid",
+    "for the shipped clients, slow the nodes to about this many calls per second, if a run is invalid " +
+      "(default: 6000 for fleets of Go clients, and 2000 for the others)",
     positive,
-    2_000,
   )
   .option("--short", "shorten a flood from 36 s to 22 s, and the measurement of its capacity")
   .option("--commit <revision>", "measure this commit's nodes and clients instead of the working tree's")

@@ -24,8 +24,8 @@ export interface Bench {
   };
   readonly checkout: Checkout;
   readonly deadlineMs: number;
-  /** Per second. Nodes that are slowed get about this capacity. */
-  readonly slowedCapacity: number;
+  /** Replaces that of a scenario which has one. */
+  readonly slowedCapacity: number | undefined;
   readonly isShort: boolean;
   readonly interrupted: AbortSignal;
 }
@@ -81,7 +81,7 @@ export async function runScenario(scenario: Scenario, bench: Bench): Promise<Run
   // The nodes must have finished the previous scenario's work.
   await sleep(1_000);
   const start = await prepareLoad(scenario, target, bench, resources);
-  const nodeCores = scenario.isSlowed && (await slowDown(scenario.capacity!, target, bench, resources));
+  const nodeCores = scenario.slowedCapacity && (await slowDown(scenario, target, bench, resources));
   // The capacity is measured for each run, because the speed of a virtual machine varies from minute to minute.
   const capacity = scenario.capacity && (await measureCapacity(scenario.capacity, target, bench));
   if (scenario.isCold) await own!.restart();
@@ -173,17 +173,18 @@ async function prepareLoad(
 
 /** Limits the nodes' CPU time, until `resources` is disposed of. Returns the cores left to them, if it had to. */
 async function slowDown(
-  mode: "get" | "put",
+  scenario: Scenario,
   target: Target,
   bench: Bench,
   resources: DisposableStack,
 ): Promise<number | undefined> {
   const pids = bench.own!.pids();
   const [startSeconds, cpuSeconds] = [process.uptime(), cpuSecondsOf({ pids })];
-  const capacity = await measureCapacity(mode, target, bench, { warmup: 0, measured: 2 });
-  if (capacity <= bench.slowedCapacity) return undefined;
+  const capacity = await measureCapacity(scenario.capacity!, target, bench, { warmup: 0, measured: 2 });
+  const slowedCapacity = bench.slowedCapacity ?? scenario.slowedCapacity!;
+  if (capacity <= slowedCapacity) return undefined;
   const usedCores = (cpuSecondsOf({ pids }) - cpuSeconds) / (process.uptime() - startSeconds);
-  const cores = Math.max(MIN_CORES, Number(((usedCores * bench.slowedCapacity) / capacity).toFixed(2)));
+  const cores = Math.max(MIN_CORES, Number(((usedCores * slowedCapacity) / capacity).toFixed(2)));
   const cgroup = resources.use(new CpuCgroup());
   for (const pid of pids) cgroup.add(pid);
   cgroup.limit(cores);

@@ -32,8 +32,8 @@ export interface Scenario {
   readonly target?: TargetOf | "etcd";
   /** The open loop goes through a shipped client, and not through the generator. */
   readonly caller?: { readonly language: Language; readonly hasDeadline: boolean };
-  /** The nodes are slowed, because the client could not offer four times their full capacity from one core. */
-  readonly isSlowed?: true;
+  /** Faster nodes are slowed to this many calls per second, four times which the client can offer from one core. */
+  readonly slowedCapacity?: number;
   /** The nodes are restarted first. */
   readonly isCold?: true;
 }
@@ -85,7 +85,7 @@ const fleet = (clients: number, mode: "get" | "put"): Scenario => ({
     config: { CAFile: CA_FILE },
   })),
   load: { mode, cold: true },
-  isSlowed: true,
+  slowedCapacity: 6_000,
 });
 
 const LANGUAGES: Readonly<Record<Language, string>> = { node: "Node.js", python: "Python", java: "Java" };
@@ -93,7 +93,7 @@ const LANGUAGES: Readonly<Record<Language, string>> = { node: "Node.js", python:
 const shipped = (language: Language, hasDeadline = true): Scenario => ({
   ...flood(`Puts of the ${LANGUAGES[language]} client${hasDeadline ? "" : ", no deadline"}`, "put", tls),
   caller: { language, hasDeadline },
-  isSlowed: true,
+  slowedCapacity: 2_000,
 });
 
 const halfLoad = (title: string, more: Partial<Scenario>): Scenario => ({
@@ -113,7 +113,7 @@ const hotKey = (title: string, mode: Load["mode"], bucket = "bench"): Scenario =
   load: { mode, bucket, prefix: `hot-${mode}`, keys: 1 },
   capacity: mode === "get" ? "get" : "put",
   target: goClient,
-  isSlowed: true,
+  slowedCapacity: 2_000,
   bystanders: ["the same user"],
 });
 
