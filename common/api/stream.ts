@@ -56,22 +56,29 @@ function encodeMessage(frames: readonly Frame[], bytes: number): Buffer {
   return message;
 }
 
-/** Splits a message into frames, whose bodies are views of it. Returns undefined if it ends within a frame. */
+/** Splits a message into frames. Returns undefined if it ends within a frame. */
 export function decodeMessage(message: Buffer): Frame[] | undefined {
   const frames: Frame[] = [];
   for (let at = 0; at < message.length;) {
-    const headAt = at + HEADER_BYTES;
-    if (headAt > message.length) return undefined;
-    const bodyAt = headAt + message.readUInt16BE(at + 6);
-    const end = bodyAt + message.readUInt32BE(at + 8);
-    if (end > message.length) return undefined;
-    frames.push({
-      call: message.readUInt32BE(at),
-      type: message.readUInt16BE(at + 4),
-      head: message.toString("latin1", headAt, bodyAt),
-      body: end === bodyAt ? NO_BODY : message.subarray(bodyAt, end),
-    });
-    at = end;
+    const frame = decodeFrame(message, at);
+    if (frame === undefined) return undefined;
+    frames.push(frame);
+    at += frameBytes(frame);
   }
   return frames;
+}
+
+/** Returns the frame that starts at an offset, or undefined if the message ends within it. Its body is a view. */
+export function decodeFrame(message: Buffer, at: number): Frame | undefined {
+  const headAt = at + HEADER_BYTES;
+  if (headAt > message.length) return undefined;
+  const bodyAt = headAt + message.readUInt16BE(at + 6);
+  const end = bodyAt + message.readUInt32BE(at + 8);
+  if (end > message.length) return undefined;
+  return {
+    call: message.readUInt32BE(at),
+    type: message.readUInt16BE(at + 4),
+    head: message.toString("latin1", headAt, bodyAt),
+    body: end === bodyAt ? NO_BODY : message.subarray(bodyAt, end),
+  };
 }

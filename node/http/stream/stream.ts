@@ -1,13 +1,13 @@
 import type { IncomingMessage } from "node:http";
 import type { WebSocket } from "ws";
-import { decodeMessage, type Frame, FrameType, NO_BODY } from "../../../common/api/stream.ts";
+import { type Frame, FrameType, NO_BODY } from "../../../common/api/stream.ts";
 import type { IsGone } from "../../core/coordinator/types.ts";
 import { InFlightMap } from "../../core/in-flight-map.ts";
-import type { Reservation } from "../../core/memory-budget.ts";
 import type { TimeSlices } from "../../server/connections.ts";
 import type { KvRequest, RequestContextDeps } from "../request-context.ts";
 import { type ConnectionState, connectionState, LINGER_MS, type StreamState } from "../request.ts";
 import { parseRequest, unparsedRequest } from "./heads.ts";
+import { Inbox } from "./inbox.ts";
 import { Outbox } from "./outbox.ts";
 import { type CallHost, StreamedContext } from "./streamed-context.ts";
 import type { Share, Windows } from "./windows.ts";
@@ -41,14 +41,11 @@ export class Stream implements CallHost, StreamState {
   readonly #connection: ConnectionState;
   readonly #deps: StreamDeps;
   readonly #share: Share;
+  readonly #inbox: Inbox;
   /** The calls that await a response, by number. */
   readonly #calls = new InFlightMap<number, StreamedContext>();
   /** This includes the canceled calls that are still running. */
   #openCalls = 0;
-  /** Frames that have been received but not handled, the next one last. */
-  #backlog: Frame[] = [];
-  /** The start of a message whose rest has not arrived. */
-  #incomplete: { readonly reservation: Reservation; readonly sinceMs: number } | undefined;
   #window = 0;
   #hasNodeError = false;
   /** When the node decided that the client should go away, on the `performance.now()` clock. */
@@ -71,14 +68,13 @@ export class Stream implements CallHost, StreamState {
         this.abort();
       },
     });
-    this.#chargeIncompleteMessages(user);
+    this.#inbox = new Inbox(webSocket, upgrade.socket, deps.admission.openReservation(user));
     webSocket.on("message", (message, isBinary) => this.#receive(message as Buffer, isBinary));
     // The library has already sent the status that names the error.
     webSocket.on("error", ({ code }: NodeJS.ErrnoException) =>
       deps.observer.connectionRejected(code ?? "unknown"),
     );
     webSocket.on("close", () => {
-      this.#incomplete?.reservation.release();
       this.#share.count(0);
       this.outbox.drop();
     });
@@ -89,20 +85,21 @@ export class Stream implements CallHost, StreamState {
     return this.#webSocket.readyState === this.#webSocket.OPEN && !this.#upgrade.socket.destroyed;
   }
 
+  /** The window applies to reads and to writes separately. */
   get isWithinWindow(): boolean {
-    return this.#openCalls <= this.#window;
+    return this.#openCalls <= 2 * this.#window;
   }
 
   get hasTooManyCalls(): boolean {
-    return this.#openCalls > Math.max(MAX_OPEN_CALLS, this.#window);
+    return this.#openCalls > Math.max(MAX_OPEN_CALLS, 2 * this.#window);
   }
 
   get isIdle(): boolean {
-    return this.#calls.size + this.#backlog.length + this.outbox.size === 0;
+    return this.#inbox.isEmpty && this.#calls.size + this.outbox.size === 0;
   }
 
   get waitingForClientSinceMs(): number {
-    return Math.min(this.outbox.waitingSinceMs, this.#incomplete?.sinceMs ?? Infinity);
+    return Math.min(this.outbox.waitingSinceMs, this.#inbox.incompleteSinceMs);
   }
 
   /** A call may be on its way, so the node closes an idle stream itself only if its client has had time to do so. */
@@ -126,39 +123,40 @@ export class Stream implements CallHost, StreamState {
     this.#webSocket.close(CloseStatus.internalError, "internal error: see the node's log");
   }
 
-  /** Handles the backlog, for as long as the port has time and the client reads its responses. */
+  /** Handles the input, for as long as the port has time and the client reads its responses. */
   resume(): void {
     const { slices } = this.#deps;
     slices.startClock();
-    for (let handled = 0; this.#backlog.length > 0 && this.outbox.size < MAX_UNSENT_FRAMES; handled++) {
+    for (
+      let handled = 0;
+      this.isOpen && !this.#inbox.isEmpty && this.outbox.size < MAX_UNSENT_FRAMES;
+      handled++
+    ) {
       if (handled % FRAMES_PER_TIME_CHECK === 0 && !slices.hasTime) {
         slices.wait(this);
         break;
       }
-      this.#handle(this.#backlog.pop()!);
+      this.#handle(this.#inbox.take());
     }
     slices.stopClock();
     this.#count();
-    if (this.#backlog.length > 0) this.#webSocket.pause();
+    if (this.isOpen && !this.#inbox.isEmpty) this.#webSocket.pause();
     else if (this.#webSocket.isPaused) this.#webSocket.resume();
   }
 
   #receive(message: Buffer, isBinary: boolean): void {
     if (!this.isOpen) return;
     if (!isBinary) return this.#reject(CloseStatus.notBinary, "a message must be binary");
-    const frames = decodeMessage(message)?.reverse();
-    if (frames === undefined)
-      return this.#reject(CloseStatus.protocolError, "the message ends within a frame");
     this.#connection.lastActiveMs = performance.now();
-    this.#backlog = this.#backlog.length === 0 ? frames : frames.concat(this.#backlog);
+    this.#inbox.add(message);
     this.resume();
   }
 
-  #handle(frame: Frame): void {
+  #handle(frame: Frame | undefined): void {
+    if (frame === undefined)
+      return this.#reject(CloseStatus.protocolError, "the message ends within a frame");
     const { type, call } = frame;
-    if (!this.isOpen) {
-      this.#backlog = [];
-    } else if (type === FrameType.cancel) {
+    if (type === FrameType.cancel) {
       this.#calls.get(call)?.cancel();
       this.#calls.delete(call);
       this.outbox.drop(call);
@@ -217,25 +215,7 @@ export class Stream implements CallHost, StreamState {
   #onFlushed(): void {
     const { socket } = this.#upgrade;
     const { keepAliveTimeoutMs } = this.#deps.limits;
-    if (this.#backlog.length > 0) this.resume();
+    if (!this.#inbox.isEmpty) this.resume();
     else if (this.isIdle && socket.timeout !== keepAliveTimeoutMs) socket.setTimeout(keepAliveTimeoutMs);
-  }
-
-  /** The library buffers a message until it is complete, and does not say how much it holds. */
-  #chargeIncompleteMessages(user: string): void {
-    let hasCompleted = false;
-    for (const event of ["message", "ping", "pong"]) this.#webSocket.on(event, () => (hasCompleted = true));
-    // This listener runs after the library's.
-    this.#upgrade.socket.on("data", (chunk: Buffer) => {
-      if (hasCompleted || !this.isOpen) {
-        this.#incomplete?.reservation.release();
-        this.#incomplete = undefined;
-      } else {
-        const { admission } = this.#deps;
-        this.#incomplete ??= { reservation: admission.openReservation(user), sinceMs: performance.now() };
-        this.#incomplete.reservation.grow(chunk.length);
-      }
-      hasCompleted = false;
-    });
   }
 }

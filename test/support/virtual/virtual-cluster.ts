@@ -62,7 +62,7 @@ export async function inVirtualTime(test: (cluster: ScenarioCluster) => Promise<
 
 const ANONYMOUS = new Access({ anonymous: "write", users: {} }).anonymous!;
 
-/** Passes a request to the node's HTTP handlers as the fast path does, but without a socket, which needs real time. */
+/** Passes a request to the node's HTTP handlers without a socket, which needs real time. */
 async function serve(
   node: DynamoNode,
   method: string,

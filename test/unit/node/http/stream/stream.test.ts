@@ -298,8 +298,26 @@ describe("a stream", () => {
   it("is charged for an incomplete message, and closed if memory is short", async () => {
     const stream = await start({ pressureTimeoutMs: 100 }, 200_000);
     stream.webSocket.send(Buffer.alloc(180_000), { fin: false });
+    const pings = setInterval(() => stream.webSocket.ping(), 5);
+    void stream.closed.then(() => clearInterval(pings));
     await stream.closed;
     expect(node.observed).to.deep.equal(["rejected too_slow"]);
+  });
+
+  it("is charged for the input that waits while its client reads nothing", async () => {
+    const stream = await start();
+    stream.webSocket.pause();
+    const [message] = encodeMessages(Array.from({ length: 20_000 }, (_, call) => cancelFrame(call)));
+    for (let i = 0; i < 100; i++) stream.webSocket.send(message!);
+    const isStuck = async (): Promise<boolean> => {
+      const unsent = stream.webSocket.bufferedAmount;
+      await pause(300);
+      return (
+        unsent === stream.webSocket.bufferedAmount && node.admission.load().inflightBytes >= message!.length
+      );
+    };
+    await until(isStuck);
+    expect(node.admission.load().inflightBytes).to.be.below(3 * message!.length);
   });
 
   it("refuses calls beyond the memory budget, and beyond 1,024", async () => {
