@@ -91,8 +91,16 @@ export async function runScenario(scenario: Scenario, bench: Bench): Promise<Run
   // The bystanders are there first.
   const running = sleep(500).then(() => start(percents.map((percent) => (capacity! * percent) / 100)));
   // Without `seconds`, an open loop runs until the load has ended.
-  const beside = (to: Target, rate: number, more: Load): Promise<SentRequest[]> =>
-    runLoad(to, { ...DEFAULT_LOAD, ...openLoop([rate], bench), seconds: 0, ...more }, interrupted, running);
+  const beside = (to: Target, rate: number, more: Load): Promise<SentRequest[]> => {
+    // The capacity does not include this load, so it must take no larger share of slowed nodes than of a whole core.
+    const rates = [rate * Math.min(1, nodeCores || 1)];
+    return runLoad(
+      to,
+      { ...DEFAULT_LOAD, ...openLoop(rates, bench), seconds: 0, ...more },
+      interrupted,
+      running,
+    );
+  };
   // Only the raw client can open its connections beforehand, or one for each get.
   const ports = target.client === "dynamokv" ? tls(own!.cluster, checkout) : target;
   const firstNode = { ...ports, endpoints: ports.endpoints.slice(0, 1) };
