@@ -8,7 +8,7 @@ import {
   TransportError,
 } from "./http.ts";
 import { CallQueue, type QueuedRequest } from "./queue.ts";
-import { Stream, type StreamRequest } from "./stream.ts";
+import { SILENT_MS, Stream, type StreamRequest } from "./stream.ts";
 
 /**
  * What outlasts a single stream to an endpoint: its replacement, the fallback to plain requests, and the window. These
@@ -80,6 +80,8 @@ export class Channel {
   #current:
     | { readonly stream: Stream; readonly login: string | undefined; readonly ca: string | undefined }
     | undefined;
+  /** When the first request since `heardMs` was made. It is not later than that if there has been none. */
+  #askedMs = -Infinity;
   #isPlain = false;
   #refusedUntilMs = 0;
   #hasGoneAway = false;
@@ -95,6 +97,11 @@ export class Channel {
   /** True from an upgrade that was refused or is overdue until a stream opens, for which no attempt waits meanwhile. */
   get isPlain(): boolean {
     return this.#isPlain;
+  }
+
+  /** Whether the endpoint has owed an answer for so long that it may be frozen. */
+  get isSilent(): boolean {
+    return this.#askedMs > this.heardMs && performance.now() - this.#askedMs >= SILENT_MS;
   }
 
   get isCrowded(): boolean {
@@ -147,6 +154,7 @@ export class Channel {
     const stream =
       head === undefined || isClosed || request.signal?.aborted ? undefined : this.#streamFor(own!);
     const startedMs = performance.now();
+    if (this.#askedMs <= this.heardMs) this.#askedMs = startedMs;
     const streamed = await stream?.send(head!, request);
     if (streamed !== undefined) return streamed;
     const timeoutMs = Math.max(1, request.timeoutMs - (performance.now() - startedMs));

@@ -30,7 +30,7 @@ export const MAX_CANCEL_WAIT_MS = 250;
 /** The weight of the newest response in the smoothed latency. */
 const LATENCY_WEIGHT = 0.25;
 /** A canceled call leaves a stream that has owed a message for this long, because short deadlines preempt every timeout. */
-const SILENT_MS = 1_000;
+export const SILENT_MS = 1_000;
 const CLOSE_TIMEOUT_MS = 250;
 /** A proxy that passes an upgrade on, but not the node's answer, never responds. */
 const UPGRADE_WAIT_MS = 1_000;

@@ -1,6 +1,7 @@
 package dynamokv
 
 import (
+	"errors"
 	"sync"
 	"time"
 )
@@ -8,12 +9,16 @@ import (
 // How long after the last answer its latency still says something about the cluster.
 const paceMemory = 10 * time.Second
 
+// How long after it has dropped a stale call a client counts the cluster as overloaded.
+const overloadMemory = 2 * time.Second
+
 // A pace is the recent latency of the attempts that were served on a client's streams (rule 29). It tells a busy cluster,
 // in which a timeout and a retry only add to the load, from a frozen node, which they get around.
 type pace struct {
 	mutex   sync.Mutex
 	latency time.Duration
 	sampled time.Time
+	dropped time.Time // When a call was last failed as stale.
 }
 
 func (p *pace) record(sent time.Time) {
@@ -34,6 +39,27 @@ func (p *pace) needed() time.Duration {
 		return 0
 	}
 	return 2 * p.latency
+}
+
+// recordFailure notes whether a call has failed because of an overload.
+func (p *pace) recordFailure(err *Error) {
+	if errors.Is(err, errStale) {
+		p.mutex.Lock()
+		defer p.mutex.Unlock()
+		p.dropped = time.Now()
+	}
+}
+
+// neededForRetry is like needed, but 0 unless an overload is already failing calls. Slow responses alone may be those of
+// one node that is about to freeze, and its calls must keep the time to go elsewhere.
+func (p *pace) neededForRetry() time.Duration {
+	p.mutex.Lock()
+	isOverloaded := time.Since(p.dropped) < overloadMemory
+	p.mutex.Unlock()
+	if !isOverloaded {
+		return 0
+	}
+	return p.needed()
 }
 
 // isTooLate reports whether an attempt has spent so much of its time unsent that it would probably time out (rule 24). A

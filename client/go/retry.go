@@ -76,6 +76,7 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 	call.isStreamed = call.isStreamed && c.streams && call.lane == plainLane && len(call.body) <= maxFrameBodyBytes
 	lane := c.lanes[call.lane]
 	if err := lane.enter(ctx, call, nil); err != nil {
+		c.pace.recordFailure(err)
 		return nil, call.failedWith(err)
 	}
 	defer lane.leave()
@@ -166,6 +167,7 @@ func (c *Client) send(ctx context.Context, call *call) (*response, error) {
 		if attempts > 1 {
 			last.Message += fmt.Sprintf(" (after %d attempts)", attempts)
 		}
+		c.pace.recordFailure(err)
 		return nil, call.failedWith(last)
 	}
 }
@@ -231,7 +233,7 @@ func (c *Client) timeNeeded(call *call) time.Duration {
 	if !call.isStreamed {
 		return 0
 	}
-	return c.pace.needed()
+	return c.pace.neededForRetry()
 }
 
 // enterWindow implements rule 24, and returns when the attempt is given up. Unless it fails, the call must leave the

@@ -165,7 +165,7 @@ func (st *stream) abandon(a *streamedAttempt, reason error, isOverdue bool) {
 // awaitStop takes the mutex, and returns when an abandoned attempt has ended. If that takes too long, it resets the stream.
 func (st *stream) awaitStop(ctx context.Context, a *streamedAttempt, deadline time.Time) {
 	left := time.Until(deadline)
-	if left/2 > st.pace.needed() {
+	if left/2 > st.pace.neededForRetry() {
 		left /= 2 // The rest is for a retry.
 	}
 	grace, cancel := context.WithTimeout(context.Background(), min(timeoutGrace, left))

@@ -462,25 +462,23 @@ export function describeStreams(commandLine: string): void {
         { timeoutMs: 2_500 },
       );
 
-      // The client for Node.js gives up its turn at a frozen node, but does not prefer another.
-      if (commandLine === DRIVERS.Go || commandLine === DRIVERS.Java)
-        test(
-          "callers that give up early avoid a frozen node, even if the other one keeps no turn",
-          async (scene) => {
-            let frozen: ScriptedServer | undefined;
-            for (const server of scene.servers) {
-              server.answersProbes = false;
-              server.streams.answer = () => ((frozen ??= server) === server ? "" : { status: 404 });
-            }
-            scene.holds = (_, server) => server === frozen;
-            let failures = 0;
-            for (let i = 0; i < 30; i++)
-              if ((await scene.run("get", "k", { deadlineMs: 400 })).error !== undefined) failures++;
-            // Three calls last long enough to notice, and one more tries the node after each cooldown.
-            expect(failures).to.be.at.most(10);
-          },
-          { servers: 2 },
-        );
+      test(
+        "callers that give up early avoid a frozen node, even if the other one keeps no turn",
+        async (scene) => {
+          let frozen: ScriptedServer | undefined;
+          for (const server of scene.servers) {
+            server.answersProbes = false;
+            server.streams.answer = () => ((frozen ??= server) === server ? "" : { status: 404 });
+          }
+          scene.holds = (_, server) => server === frozen;
+          let failures = 0;
+          for (let i = 0; i < 30; i++)
+            if ((await scene.run("get", "k", { deadlineMs: 400 })).error !== undefined) failures++;
+          // Three calls last long enough to notice, and one more tries the node after each cooldown.
+          expect(failures).to.be.at.most(10);
+        },
+        { servers: 2 },
+      );
     });
 
     describe("the window", () => {
