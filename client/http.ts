@@ -139,6 +139,8 @@ export class HttpConnections {
     });
     const pool = new PacedPool(new URL(endpoint), ca, connector, {
       connections: this.#maxPerEndpoint,
+      // Otherwise the pool would open one TLS connection at a time, in case it turns out to speak HTTP/2.
+      allowH2: false,
       maxHeaderSize: MAX_HEADER_BYTES,
       maxResponseSize: MAX_RESPONSE_BYTES,
       // Each attempt has its own timer.
