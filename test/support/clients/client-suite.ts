@@ -238,7 +238,11 @@ export function describeClientFailover(harness: LocalClusterHarness, startRunner
       const init = { method, headers: headers as Record<string, string>, ...(body.length > 0 && { body }) };
       const response = await fetch(healthy + target, init);
       const { status } = response;
-      return { status, headers: Object.fromEntries(response.headers), body: await response.text() };
+      return {
+        status,
+        headers: Object.fromEntries(response.headers),
+        body: Buffer.from(await response.arrayBuffer()),
+      };
     }
     const runAt = (endpoints: string[], ...steps: ClientCase["steps"]) =>
       runner.run({ bucket: runner.language, endpoints, timeoutMs: CASE_TIMEOUT_MS, steps });
@@ -326,14 +330,17 @@ export function describeClientFailover(harness: LocalClusterHarness, startRunner
     it("one call finds a frozen node, and the others avoid it until it responds again", async () => {
       const node = await ScriptedServer.start(() => (node.answersProbes ? "hang_up" : "no_response"));
       node.answersProbes = false;
-      const job = { ...endless, endpoints: [node.endpoint, healthy] };
+      // A client would stay with a healthy endpoint that has a stream, and might never meet the frozen one.
+      const other = await ScriptedServer.start(forward);
+      other.streams.answer = () => ({ status: 404 });
+      const job = { ...endless, endpoints: [node.endpoint, other.endpoint] };
       try {
         await runner.run({ ...job, steps: [...gets(4), { do: "sleep", ttl: 1 }, ...gets(4)] });
         expect(node.requests).to.have.length(1);
         node.answersProbes = true;
         while (node.requests.length === 1) await runner.run({ ...job, steps: gets(1) });
       } finally {
-        await node.stop();
+        await Promise.all([node.stop(), other.stop()]);
       }
     });
 
