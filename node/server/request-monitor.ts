@@ -138,7 +138,12 @@ export class RequestMonitor {
       durationMs,
       queuedMs,
       coordinator: trace && (trace.coordinator ?? self),
-      unresponsive: trace && [...new Set([...trace.unanswered, ...(location?.downOwners ?? [])])],
+      unresponsive: trace && [
+        ...new Set([
+          ...trace.calls.flatMap((call) => (call.answeredMs === undefined ? call.peer : [])),
+          ...(location?.downOwners ?? []),
+        ]),
+      ],
     });
   }
 }

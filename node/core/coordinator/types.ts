@@ -1,6 +1,7 @@
 import type { CoreError } from "../errors.ts";
 import type { Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
+import type { TracedCall } from "../rpc/rpc.ts";
 import type { DocumentOperation } from "../version/document-update.ts";
 import type { VisibleSibling } from "../version/kind.ts";
 
@@ -51,8 +52,8 @@ export interface RequestedTimeToLive {
 export interface RequestTrace {
   /** The last node that was asked to coordinate. Undefined if the node that received the request did not forward it. */
   coordinator: NodeId | undefined;
-  /** The peer of each call that has had no response. */
-  readonly unanswered: NodeId[];
+  /** The calls that this node has made to peers for the request, in order. */
+  readonly calls: TracedCall[];
   /** The size of the record that its coordinator has written or tried to write, or 0 if that is unknown. */
   recordBytes: number;
 }

@@ -3,7 +3,7 @@ import type { MemoryBudget, Reservation } from "../memory-budget.ts";
 import type { NodeId } from "../node-id.ts";
 import type { Runtime } from "../ports/runtime.ts";
 import { endpoint, type Endpoint, type EndpointName } from "./endpoint.ts";
-import type { CallResult, Rpc } from "./rpc.ts";
+import { type CallResult, type Rpc, traceCall, type TracedCall } from "./rpc.ts";
 
 /**
  * Batches: the requests that one iteration of the event loop makes to one peer share a call. A lone request is a batch
@@ -50,7 +50,7 @@ export interface BatchResult<Response> {
 }
 
 interface Caller<Response> {
-  readonly unanswered: NodeId[] | undefined;
+  readonly traced: TracedCall | undefined;
   readonly resolve: (result: BatchResult<Response>) => void;
 }
 
@@ -80,18 +80,18 @@ export class Batcher<Request, Response> {
    * Like `Rpc.call`, but a request that gets no response ends at the latest deadline of its batch, so the caller must
    * observe its own.
    * @param deadlineMs on the monotonic clock
-   * @param unanswered see `CallOptions`
+   * @param calls see `CallOptions`
    */
   call(
     to: NodeId,
     request: Request,
     deadlineMs: number,
-    unanswered?: NodeId[],
+    calls?: TracedCall[],
   ): Promise<BatchResult<Response>> {
     const { rpc, clock, timers } = this.#deps;
     if (!rpc.hasEndpoint(to, this.#endpoint)) {
       const timeoutMs = deadlineMs - clock.monotonicMs();
-      return rpc.call(to, this.#endpoint.single, request, { timeoutMs, unanswered });
+      return rpc.call(to, this.#endpoint.single, request, { timeoutMs, calls });
     }
     return new Promise((resolve) => {
       let batch = this.#unsent.get(to);
@@ -101,9 +101,8 @@ export class Batcher<Request, Response> {
       }
       if (batch === undefined) this.#unsent.set(to, (batch = { requests: [], callers: [], deadlineMs }));
       batch.requests.push(request);
-      batch.callers.push({ unanswered, resolve });
+      batch.callers.push({ traced: traceCall(calls, to, clock), resolve });
       batch.deadlineMs = Math.max(batch.deadlineMs, deadlineMs);
-      unanswered?.push(to);
       if (this.#isFlushScheduled) return;
       this.#isFlushScheduled = true;
       timers.soon(this.#flush);
@@ -121,13 +120,14 @@ export class Batcher<Request, Response> {
   async #send(to: NodeId, { requests, callers, deadlineMs }: Batch<Request, Response>): Promise<void> {
     const { rpc, clock } = this.#deps;
     const onPart = (part: Part<Response>): number => {
+      const answeredMs = clock.monotonicMs();
       let answered = 0;
       for (const { index, response } of part) {
         const caller = callers[index];
         if (caller === undefined) continue;
         callers[index] = undefined;
         answered += 1;
-        caller.unanswered?.splice(caller.unanswered.indexOf(to), 1);
+        if (caller.traced !== undefined) caller.traced.answeredMs = answeredMs;
         caller.resolve({ status: "ok", response });
       }
       return answered;

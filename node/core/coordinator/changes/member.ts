@@ -141,7 +141,7 @@ export class FeedMember {
   ): Promise<Body | undefined> {
     const deps = this.#deps;
     const request = { ringVersion: plan.ring, body: query };
-    const options = { timeoutMs: remainingMs(plan, deps), unanswered: plan.trace?.unanswered };
+    const options = { timeoutMs: remainingMs(plan, deps), calls: plan.trace?.calls };
     const ask = async (): Promise<Body | undefined> => {
       const response =
         node === deps.self

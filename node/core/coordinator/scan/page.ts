@@ -289,7 +289,7 @@ export async function queryOwner<Query extends ListQuery>(
       node,
       endpoint,
       { ringVersion: plan.ring, body: query },
-      { timeoutMs, unanswered: plan.trace?.unanswered },
+      { timeoutMs, calls: plan.trace?.calls },
     );
     if (response === undefined) return readError(status);
     if (!isRingOutdated(response)) return response;

@@ -10,7 +10,7 @@ import {
   MAX_PART_BYTES,
 } from "../../../../../node/core/rpc/batches.ts";
 import { endpoint } from "../../../../../node/core/rpc/endpoint.ts";
-import type { Rpc } from "../../../../../node/core/rpc/rpc.ts";
+import type { Rpc, TracedCall } from "../../../../../node/core/rpc/rpc.ts";
 import { SeededRandom } from "../../../../support/seeded-random.ts";
 import { nodeId } from "../../../../support/virtual/ring-fixtures.ts";
 import { createRpc, directTransport, endpointOf } from "../../../../support/virtual/rpc-fixtures.ts";
@@ -58,9 +58,9 @@ class Pair {
     this.#batcher = new Batcher(BYTES, { rpc: this.#rpc, clock, timers });
   }
 
-  call(length: number, timeoutMs = 100, unanswered?: NodeId[]): void {
+  call(length: number, timeoutMs = 100, calls?: TracedCall[]): void {
     void this.#batcher
-      .call(PEER, length, this.loop.nowMs + timeoutMs, unanswered)
+      .call(PEER, length, this.loop.nowMs + timeoutMs, calls)
       .then(({ status, response }) => this.results.push(response?.length ?? status));
   }
 
@@ -99,18 +99,18 @@ describe("batches of calls", () => {
   it("answer the other requests while one is slow, and trace only that one as unanswered", async () => {
     const pair = new Pair();
     pair.slow.set(1, Promise.withResolvers());
-    const traces: NodeId[][] = [[], [], []];
+    const traces: TracedCall[][] = [[], [], []];
     traces.forEach((trace, length) => pair.call(length, 100, trace));
     await pair.advance(0);
     await pair.deliver();
     expect([pair.results, traces]).to.deep.equal([
       [0, 2],
-      [[], [PEER], []],
+      [0, undefined, 0].map((answeredMs) => [{ peer: PEER, sentMs: 0, answeredMs }]),
     ]);
     pair.slow.get(1)!.resolve();
     await pair.advance(50);
     await pair.deliver();
-    expect([pair.results, traces.flat()]).to.deep.equal([[0, 2, 1], []]);
+    expect([pair.results, traces[1]![0]!.answeredMs]).to.deep.equal([[0, 2, 1], 50]);
   });
 
   it("bound a part's size unless it has one response, and charge it until the transport has it", async () => {
