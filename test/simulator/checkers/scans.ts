@@ -10,11 +10,13 @@ import type { ReceivedContext } from "../workload/history.ts";
 import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
 import { mergeAllReplicas, readDurableRecords, rowKeyFor } from "./durable-records.ts";
 import { checkRead, hasOwnerLostData, type ReadGuarantee, captureReadGuarantee } from "./reads.ts";
+import { isIntactButUndecodable } from "./undecodable-rows.ts";
 
 /** `next` is a cursor of the checker's `PageOrder`. */
 export interface Page {
   readonly records: readonly (Pick<RangeItem, "siblings" | "context"> & Parameters<typeof keyText>[0])[];
   readonly next: Uint8Array | undefined;
+  readonly unreadable?: number | undefined;
 }
 
 /** What a scan or range covers, and in which order. */
@@ -28,12 +30,13 @@ export function scanOrder({ scenario: { keys } }: Cluster): PageOrder {
   return { name: "scan", keys, cursorOf: (key) => positionOf(bucketAndKey(key), simulatedHash) };
 }
 
-type KeyGuarantees = ReadonlyMap<string, ReadGuarantee>;
+type KeyGuarantees = ReadonlyMap<string, ReadGuarantee & { readonly isUndecodable: boolean }>;
 
 /**
  * Checks one scan or range read. Every returned record must satisfy the same guarantees as a get. A page must include
  * everything that enough owners had for the duration of its request, and the scan as a whole must include
- * everything that they had for the duration of the scan.
+ * everything that they had for the duration of the scan. A page may count a key as `unreadable` instead of returning
+ * it, but only if neither R nor a majority of its owners can decode it.
  */
 export class ScanChecker {
   readonly #cluster: Cluster;
@@ -41,6 +44,7 @@ export class ScanChecker {
   readonly #order: PageOrder;
   readonly #rings: ReadonlySet<string>;
   readonly #initialGuarantees: KeyGuarantees;
+  /** The keys that a page has returned, or rightly counted as unreadable. */
   readonly #returnedKeys = new Set<string>();
   /**
    * Values that a node with the wrong cluster time may have skipped as expired. Later pages do not revisit
@@ -60,11 +64,28 @@ export class ScanChecker {
   /** Captures what the next page is guaranteed to include. Must be called before the page is requested. */
   captureGuarantees(): KeyGuarantees {
     const { keys } = this.#order;
-    return new Map(keys.map((key) => [key, captureReadGuarantee(this.#cluster, key, this.#r)]));
+    return new Map(
+      keys.map((key) => [
+        key,
+        { ...captureReadGuarantee(this.#cluster, key, this.#r), isUndecodable: this.#isUndecodable(key) },
+      ]),
+    );
+  }
+
+  #isUndecodable(key: string): boolean {
+    const { owners } = this.#cluster.preferenceList(key);
+    const decoders = owners.filter((owner) => {
+      const row = this.#cluster.host(owner).disk.data.rows.get(rowKeyFor(key));
+      return row === undefined || !isIntactButUndecodable(row);
+    });
+    return decoders.length < Math.min(this.#r, Math.floor(owners.length / 2) + 1);
   }
 
   /** Returns the context of each record that passed the checks, by key. */
-  checkPage({ records, next }: Page, guarantees: KeyGuarantees): Map<string, ReceivedContext> {
+  checkPage(
+    { records, next, unreadable = 0 }: Page,
+    guarantees: KeyGuarantees,
+  ): Map<string, ReceivedContext> {
     const cluster = this.#cluster;
     const contexts = new Map<string, ReceivedContext>();
     const { keys, cursorOf } = this.#order;
@@ -82,6 +103,11 @@ export class ScanChecker {
       const received = checkRead(cluster, { key, r: this.#r, result, guarantee: guarantees.get(key)! });
       if (received !== undefined) contexts.set(key, received);
     }
+    const counted = [...guarantees].filter(
+      ([key, { isUndecodable }]) =>
+        isUndecodable && this.#isBetween(key, this.#after, next) && !this.#returnedKeys.has(key),
+    );
+    for (const [key] of counted.slice(0, unreadable)) this.#returnedKeys.add(key);
     // During a membership change, one page does not reveal which owners count, so only `checkComplete` checks
     // for missing keys.
     for (const [key, guarantee] of cluster.changesRing ? [] : guarantees) {

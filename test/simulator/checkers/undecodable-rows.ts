@@ -48,7 +48,7 @@ export class UndecodableRowChecker {
 }
 
 /** Does not use `checkRow`, whose verdict is under test. */
-function isIntactButUndecodable(row: StoredRow): boolean {
+export function isIntactButUndecodable(row: StoredRow): boolean {
   if (isHintMarker(row) || isLossMarker(row) || matchingDigest(row, simulatedHash) === undefined)
     return false;
   return tryDecode(() => decodeFully(row.record)) === undefined;

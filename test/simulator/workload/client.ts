@@ -94,10 +94,10 @@ function isItem(key: string): boolean {
 
 function toPage(
   collection: { bucket: Uint8Array; key: Uint8Array },
-  { items, next }: Extract<RangeResult, { kind: "range" }>,
+  { items, next, unreadable }: Extract<RangeResult, { kind: "range" }>,
 ) {
   const records = items.map(({ sort, ...item }) => ({ ...toStoredName({ ...collection, sort }), ...item }));
-  return { kind: "page", records, next } as const;
+  return { kind: "page", records, next, unreadable } as const;
 }
 
 function generateTimeToLive(random: SeededRandom, { maxTtlMs }: ExpiryScenario) {
