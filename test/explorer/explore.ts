@@ -17,7 +17,7 @@ import { Player } from "./play.ts";
 import { toScenario } from "./scenario.ts";
 import { type Workload, WORKLOADS } from "./workloads.ts";
 
-/** Tries every short history of one key, and holds the verdicts against the promise for retries (docs/reference/guarantees.md). */
+/** Tries every short history of one key, and holds the verdicts against the promise for retries (docs/guarantees.md). */
 
 export type Counts = Partial<Record<Verdict, number>>;
 

@@ -56,7 +56,7 @@ const ALLOWED_SKEW_MS = 1_000;
  * have what it has found.
  *
  * A second execution that passes could not find the first, so the other checkers accept it as a new request
- * (docs/concepts/data-model.md#retries).
+ * (docs/guarantees.md#retries).
  */
 export class ExecutionChecker {
   readonly #cluster: Cluster;

@@ -7,7 +7,7 @@ import { rowKeyFor } from "./durable-records.ts";
 import type { Excuse } from "./excuses.ts";
 import { decodeValidRecord } from "./valid-record.ts";
 
-/** The events after which a read can miss a write although their quorums overlap (docs/reference/guarantees.md). */
+/** The events after which a read can miss a write although their quorums overlap (docs/guarantees.md). */
 type Exemption = Extract<Excuse, "two lost disks" | "undetected rollback" | "damaged row">;
 
 interface ExemptionsDeps {

@@ -227,7 +227,7 @@ interface Request<T> {
   readonly label: string;
   /**
    * How many members must be reachable (`r`) and writable (`w`) for the request to be required to succeed. In
-   * a Redis database, a put counts only the owners of its position (docs/reference/guarantees.md).
+   * a Redis database, a put counts only the owners of its position (docs/guarantees.md).
    */
   readonly needs: { readonly r: number; readonly w: number; readonly ownersOf?: Uint8Array | undefined };
   readonly invoke: (node: DynamoNode) => Promise<T | RequestError>;
