@@ -46,7 +46,7 @@ interface DocumentRequests {
 
 /**
  * A handle to a document: a JSON value whose counters, sets and maps merge automatically
- * (docs/concepts/documents.md). `T` is its shape, which the client does not check.
+ * (docs/data-model.md#documents). `T` is its shape, which the client does not check.
  * A retried write is applied once, or rejects with DynamoError outcome_unknown.
  *
  * An update resolves with the entire document, or with undefined if nothing is left. It rejects with

@@ -9,7 +9,7 @@ export const EMPTY_CONTEXT_TOKEN = "none";
 /** An import puts larger values individually, because the body of a batch is limited to 8 MiB of base64. */
 export const MAX_BATCHED_VALUE_BYTES = 2 * 1024 * 1024;
 
-/** What a bucket stores, and how it treats concurrent writes (docs/concepts/data-model.md). */
+/** What a bucket stores, and how it treats concurrent writes (docs/data-model.md). */
 export type BucketKind = "values" | "last-write-wins" | "documents";
 
 /** A bucket's name fixes its kind. The nodes have the same rule, as `kindOf` in node/core/version/kind.ts. */

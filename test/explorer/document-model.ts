@@ -4,7 +4,7 @@ import type { Values } from "./play.ts";
 import { operationOf, valueOf } from "./workloads.ts";
 
 /**
- * What docs/concepts/documents.md says about histories without retries or TTLs. It shares no code with the nodes, and has
+ * What docs/data-model.md#documents says about histories without retries or TTLs. It shares no code with the nodes, and has
  * no dots, heads or merge: a side is the set of writes that it knows.
  */
 

@@ -2,7 +2,7 @@ import * as fc from "fast-check";
 import type { BucketKind } from "../../../common/api/http.ts";
 
 /**
- * The model for checked-bucket.ts: what docs/concepts/data-model.md promises of one entry, and the random steps
+ * The model for checked-bucket.ts: what docs/data-model.md promises of one entry, and the random steps
  * that it is tested with. It shares no code with the node.
  */
 

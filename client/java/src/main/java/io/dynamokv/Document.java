@@ -5,7 +5,7 @@ import java.util.Map;
 import java.util.Optional;
 
 /**
- * A JSON value whose counters, sets and maps merge by themselves (docs/concepts/documents.md). Change it with {@link
+ * A JSON value whose counters, sets and maps merge by themselves (docs/data-model.md#documents). Change it with {@link
  * #update}: to get it and put it back would undo the updates of others.
  */
 public final class Document {
