@@ -37,7 +37,7 @@ export interface GetOptions extends ReadOptions {
 }
 
 /**
- * Makes a write conditional (docs/concepts/conditional-requests.md). It then needs a majority of the key's owners,
+ * Makes a write conditional (docs/conditions.md). It then needs a majority of the key's owners,
  * takes no quorum, and rejects with precondition_failed if the condition is false. A condition may be omitted, but
  * not undefined.
  */

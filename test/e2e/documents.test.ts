@@ -21,7 +21,7 @@ const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
 /** Pages, each with a pattern for the results that its text promises, in order. */
 const WALKTHROUGHS = {
-  "docs/how-to/compare-and-set.md":
+  "docs/conditions.md":
     /^204\n412\ntaken by 17\n5 tickets sold\n204\nworker-1 has token \d+\nworker-2 has token \d+$/m,
   "docs/watches-and-feeds.md#follow-a-bucket":
     /^\d{4,}\n[^]*"key":"AD-02","siblings":\[\][^]*^BR-SP São Paulo\n(?:(?!XX-AT).*\n)*XX-AT Atlantis\n(?:(?!XX-AT|BR-SP ).*\n)*CH-ZH Zürich$/m,

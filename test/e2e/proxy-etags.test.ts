@@ -109,9 +109,7 @@ describe("ETags through proxies that compress", function () {
         });
 
       it("the guide's compare-and-set with curl succeeds once", async () => {
-        const block = readShellBlocks("docs/how-to/compare-and-set.md").find((each) =>
-          each.includes("If-Match"),
-        )!;
+        const block = readShellBlocks("docs/conditions.md").find((each) => each.includes("If-Match"))!;
         const commands = block.replace("http://127.0.0.1:8081", origin).trimEnd();
         const { stdout } = await promisify(execFile)("sh", [
           "-ec",
