@@ -1,5 +1,5 @@
 /**
- * The number of a write's next attempt, after one that has failed (docs/reference/client-contract.md, rule 2). Only an
+ * The number of a write's next attempt, after one that has failed (docs/clients.md, rule 2). Only an
  * attempt that may have been applied counts, because a key remembers a limited number of retries.
  *
  * Example: a node that has lost its peers holds a first attempt, and refuses all later writes. If each of those went to

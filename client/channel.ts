@@ -12,7 +12,7 @@ import { SILENT_MS, Stream, type StreamRequest } from "./stream.ts";
 
 /**
  * What outlasts a single stream to an endpoint: its replacement, the fallback to plain requests, and the window. These
- * are rules 22 to 24 and 26 of docs/reference/client-contract.md.
+ * are rules 22 to 24 and 26 of docs/clients.md.
  */
 
 /** It counts as crowded, so that a fleet that is starting opens one stream each, and not one to every node. */

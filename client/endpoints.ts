@@ -2,7 +2,7 @@ import { DynamoError } from "./errors.ts";
 
 /**
  * The endpoints that a client is configured with: which are valid and safe for a password, and which one an attempt
- * should try (rules 6, 7 and 13 of docs/reference/client-contract.md).
+ * should try (rules 6, 7 and 13 of docs/clients.md).
  */
 
 /**

@@ -1,7 +1,7 @@
 import { DynamoError } from "./errors.ts";
 import { KEY_PATH } from "./router.ts";
 
-/** The client's queue of calls, and that of each endpoint's window: rules 11 and 24 of docs/reference/client-contract.md. */
+/** The client's queue of calls, and that of each endpoint's window: rules 11 and 24 of docs/clients.md. */
 
 /** The queue stands if its oldest call is this much older than its newest. A younger call is fresh. */
 const STANDING_MS = 100;

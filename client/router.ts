@@ -6,7 +6,7 @@ import { type HttpConnections, TransportError, mergeHeaders } from "./http.ts";
 
 /**
  * Sends a call's first attempt straight to an owner of its key, which saves a hop (Dynamo §6.4). The rules are under
- * "Routing" in docs/reference/client-contract.md. No call waits for the table or for a probe.
+ * "Rules for routing" in docs/clients.md. No call waits for the table or for a probe.
  */
 
 const REFRESH_MS = 5_000;

@@ -21,7 +21,7 @@ import {
   type TransportErrorReason,
 } from "./http.ts";
 
-/** One WebSocket that carries many attempts: rules 22, 27 and 28 of docs/reference/client-contract.md. */
+/** One WebSocket that carries many attempts: rules 22, 27 and 28 of docs/clients.md. */
 
 const IDLE_MS = 50_000;
 /** A write that the application has canceled waits two latencies for the node's confirmation, within these bounds. */

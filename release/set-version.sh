@@ -11,7 +11,7 @@ npm pkg set --prefix client "version=$new"
 npm pkg set --prefix examples/shop "dependencies.dynamokv=$new"
 perl -pi -e "s/^((?:app[Vv]|v)ersion(?:: | = \"))\d+\.\d+\.\d+/\${1}$new/" \
   charts/dynamokv/Chart.yaml client/python/pyproject.toml
-perl -0pi -e "s|(dynamokv-client</artifactId>\s*<version>)[^<]+|\${1}$new|" client/java/pom.xml docs/how-to/java.md \
+perl -0pi -e "s|(dynamokv-client</artifactId>\s*<version>)[^<]+|\${1}$new|" client/java/pom.xml docs/java.md \
   examples/spring-boot/pom.xml
 # A test compares this table with kubectl's, including the width of the columns.
 perl -pi -e "s/^(demo .* Ready +)\d+\.\d+\.\d+ +/\${1}$(printf %-10s "$new")/" README.md

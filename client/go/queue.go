@@ -1,6 +1,6 @@
 package dynamokv
 
-// This file implements rules 11 and 25 of docs/reference/client-contract.md.
+// This file implements rules 11 and 25 of docs/clients.md.
 
 import (
 	"container/list"

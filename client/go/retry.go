@@ -1,6 +1,6 @@
 package dynamokv
 
-// This file implements docs/reference/client-contract.md, whose rules the comments cite.
+// This file implements docs/clients.md, whose rules the comments cite.
 
 import (
 	"cmp"

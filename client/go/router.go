@@ -1,6 +1,6 @@
 package dynamokv
 
-// This file implements the section "Routing" of docs/reference/client-contract.md.
+// This file implements the section "Rules for routing" of docs/clients.md.
 
 import (
 	"cmp"

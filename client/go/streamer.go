@@ -1,6 +1,6 @@
 package dynamokv
 
-// This file implements the section "Streams" of docs/reference/client-contract.md, as far as an attempt sees it.
+// This file implements the section "Rules for streams" of docs/clients.md, as far as an attempt sees it.
 
 import (
 	"cmp"

@@ -83,7 +83,7 @@ describe("architecture: reference tables", () => {
     expect(codes.filter((code) => !rows.some((row) => row.includes(code)))).to.deep.equal([]);
   });
 
-  it("docs/reference/nodejs-client.md lists every option, method and error code of the client", () => {
+  it("docs/nodejs.md and docs/clients.md list every option, method and error code of the client", () => {
     const interfaces = ["client.ts", "options.ts"].map((file) => read(`client/${file}`)).join("");
     const options = interfaces.matchAll(/^ {2}readonly (\w+)\?:/gm);
     const codes = /type ClientErrorCode =([^;]*);/.exec(read("client/errors.ts"))![1]!;
@@ -93,9 +93,7 @@ describe("architecture: reference tables", () => {
       ...codes.match(/\w+/g)!,
     ];
     expect(names).to.include.members(["queueTimeoutMs", "signal", "putBlind", "client_busy"]);
-    const rows = read("docs/reference/nodejs-client.md")
-      .match(/^\| `.*/gm)!
-      .join("\n");
+    const rows = (read("docs/nodejs.md") + read("docs/clients.md")).match(/^\| `.*/gm)!.join("\n");
     expect(names.filter((name) => !new RegExp(`\`${name}[\`(]`).test(rows))).to.deep.equal([]);
   });
 });

@@ -1,4 +1,4 @@
-# The cases of the client contract (docs/reference/client-contract.md), which every client must pass.
+# The cases of the client contract (docs/clients.md), which every client must pass.
 #
 # A case has a new client with `endpoints` scripted servers (default: 1), and `closed` addresses at which nothing
 # listens. Their cluster time is an hour ahead of the machine's. The case runs once for each of its `calls` (default:

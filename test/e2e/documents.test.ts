@@ -63,7 +63,9 @@ const TLS = "docs/security.md#enable-tls";
 /** client-projects.ts covers its commands and fixtures. */
 const TESTING = "docs/recipes.md#test-your-application";
 /** test/support/clients/guides.ts covers them. */
-const GENERATED_CLIENTS = ["docs/how-to/go.md", "docs/how-to/java.md"];
+const GENERATED_CLIENTS = ["docs/go.md", "docs/java.md"];
+/** Runs the contract's cases, as `make check` does. */
+const CONTRACT = "docs/clients.md#the-client-contract";
 /** These need Kubernetes, so other-installs.test.ts and applications.test.ts in test/kubernetes cover them. */
 const IN_KUBERNETES = [
   "docs/install.md#in-kubernetes",
@@ -118,6 +120,7 @@ describe("the commands in the documentation run as written", function () {
       THREE_MACHINES,
       TLS,
       TESTING,
+      CONTRACT,
       ...GENERATED_CLIENTS,
       ...IN_KUBERNETES,
     ];

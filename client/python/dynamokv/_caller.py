@@ -1,4 +1,4 @@
-"""Turns a call into a bounded series of attempts, by the rules of docs/reference/client-contract.md."""
+"""Turns a call into a bounded series of attempts, by the rules of docs/clients.md."""
 
 import base64
 import json

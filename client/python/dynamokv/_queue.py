@@ -23,7 +23,7 @@ _ANY_KEY = ""  # the key of a call that can touch any key, such as a batch or a 
 
 
 class CallQueue:
-    """Admits calls by rule 11 of docs/reference/client-contract.md."""
+    """Admits calls by rule 11 of docs/clients.md."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime

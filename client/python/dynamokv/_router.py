@@ -1,6 +1,6 @@
 """Sends a call's first attempt straight to an owner of its key, which saves a hop.
 
-The rules are under "Routing" in docs/reference/client-contract.md. No call waits for the table or for a probe. There is
+The rules are under "Rules for routing" in docs/clients.md. No call waits for the table or for a probe. There is
 no lock, which a fork could leave held. A race between threads costs at most a hop or a probe.
 """
 

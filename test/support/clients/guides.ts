@@ -59,7 +59,7 @@ export function describeGuides({ withGenerators }: { withGenerators: boolean }):
           recursive: true,
         });
         for (const name of ["docs", "LICENSE"]) symlinkSync(path.join(ROOT, name), path.join(clone, name));
-        const page = readFileSync(path.join(ROOT, `docs/how-to/${language}.md`), "utf8");
+        const page = readFileSync(path.join(ROOT, `docs/${language}.md`), "utf8");
         const parts = page.split(GENERATOR_HEADING);
         expect(parts).to.have.length(2);
         for (const [i, part] of parts.slice(0, withGenerators ? 2 : 1).entries()) {

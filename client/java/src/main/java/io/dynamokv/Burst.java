@@ -4,7 +4,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * Counts the callers that have their response, but have yet to run. Most of them are about to call again, so a stream
- * holds its next message for them (rule 26 of docs/reference/client-contract.md). A lone call never waits.
+ * holds its next message for them (rule 26 of docs/clients.md). A lone call never waits.
  */
 final class Burst {
   /** A virtual thread does not run while others keep its carriers busy, and must not hold up the other calls. */

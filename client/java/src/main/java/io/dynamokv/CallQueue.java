@@ -11,7 +11,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 
 /**
- * Limits the calls in flight, by rule 11 of docs/reference/client-contract.md. Otherwise each call of a burst would
+ * Limits the calls in flight, by rule 11 of docs/clients.md. Otherwise each call of a burst would
  * open a connection, and the node would spend its time on handshakes. Each endpoint has another for its window (rule 24).
  */
 final class CallQueue {

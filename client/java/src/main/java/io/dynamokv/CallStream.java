@@ -19,7 +19,7 @@ import okio.Buffer;
 import okio.ByteString;
 
 /**
- * One WebSocket, which carries many calls. The numbered rules are those of docs/reference/client-contract.md. Its lock
+ * One WebSocket, which carries many calls. The numbered rules are those of docs/clients.md. Its lock
  * guards all its state and that of its calls, and nothing that holds it waits for the network.
  */
 final class CallStream extends WebSocketListener {

@@ -15,7 +15,7 @@ import java.util.function.Supplier;
 import java.util.regex.Pattern;
 import okhttp3.Headers;
 
-/** Makes the attempts of a call. The numbered rules are those of docs/reference/client-contract.md. */
+/** Makes the attempts of a call. The numbered rules are those of docs/clients.md. */
 final class Caller {
   private static final int RETRIES = 4;
   /** How many retries ignore Retry-After if there is only one endpoint, which may be a load balancer. */

@@ -24,7 +24,7 @@ import okhttp3.OkHttpClient;
  * }</pre>
  *
  * <p>A call blocks until it has succeeded, or throws {@link DynamoException}. It is retried within its timeout, as
- * docs/reference/client-contract.md describes, and interrupting its thread cancels it. Every call for a value takes the
+ * docs/clients.md describes, and interrupting its thread cancels it. Every call for a value takes the
  * options {@code timeout}, {@code r} and {@code pr}, and every write also {@code w} and {@code pw}.
  */
 public final class DynamoClient implements AutoCloseable {

@@ -22,8 +22,8 @@ import java.util.regex.Pattern;
 import okhttp3.HttpUrl;
 
 /**
- * Sends a call's first attempt straight to an owner of its key, which saves a hop. The rules are under "Routing" in
- * docs/reference/client-contract.md. No call waits for the table or for a probe.
+ * Sends a call's first attempt straight to an owner of its key, which saves a hop. The rules are in
+ * docs/clients.md#rules-for-routing. No call waits for the table or for a probe.
  */
 final class Router {
   private static final long REFRESH_MS = 5_000;

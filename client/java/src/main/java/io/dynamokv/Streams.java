@@ -6,7 +6,7 @@ import java.util.Objects;
 import java.util.concurrent.atomic.AtomicLong;
 import okhttp3.OkHttpClient;
 
-/** The successive streams to one endpoint, and their window. See "Streams" in docs/reference/client-contract.md. */
+/** The successive streams to one endpoint, and their window. See "Rules for streams" in docs/clients.md. */
 final class Streams {
   /** A node that grants less is crowded. */
   private static final int CROWDED_WINDOW = 8;
