@@ -139,7 +139,7 @@ function formatReport(
   if (unsupported.size > 0)
     sections.push(
       "Redis commands that were refused in the last hour:\n" +
-        `${[...unsupported].map((each) => `- ${each}\n`).join("")}Details: docs/reference/redis.md\n`,
+        `${[...unsupported].map((each) => `- ${each}\n`).join("")}Details: docs/redis.md\n`,
     );
   const hints = statuses.flatMap((status) => hintRows(status, names));
   if (hints.length > 0) sections.push(`Pending hints:\n${formatTable(["HELD BY", "OWNER", "HINTS"], hints)}`);

@@ -3,7 +3,7 @@ import type { Sibling } from "../../client/entry.ts";
 import { DEFAULT_CONTENT_TYPE } from "../../common/api/http.ts";
 import { toText } from "../../common/redis-elements.ts";
 
-/** Redis values in the form in which the Redis port stores them (docs/reference/redis.md), and their comparison. */
+/** Redis values in the form in which the Redis port stores them (docs/redis.md), and their comparison. */
 
 export type RedisType = "string" | "hash" | "set";
 

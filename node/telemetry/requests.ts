@@ -297,7 +297,7 @@ export function redisEvents(
       // Only the log names the user, because the status can be read without credentials.
       const summary = `${command}${library === "" ? "" : ` from ${library}`} is ${reason}`;
       const message = userName === undefined ? summary : `user ${userName}: ${summary}`;
-      const action = "see docs/reference/redis.md, or keep using Redis for this part of the application";
+      const action = "see docs/redis.md, or keep using Redis for this part of the application";
       if (unsupportedCommands.record({ message, summary }, performance.now()))
         log({ level: "warn", event: "redis_unsupported", message, action });
     },

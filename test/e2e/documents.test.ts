@@ -25,7 +25,8 @@ const WALKTHROUGHS = {
     /^204\n412\ntaken by 17\n5 tickets sold\n204\nworker-1 has token \d+\nworker-2 has token \d+$/m,
   "docs/watches-and-feeds.md#follow-a-bucket":
     /^\d{4,}\n[^]*"key":"AD-02","siblings":\[\][^]*^BR-SP São Paulo\n(?:(?!XX-AT).*\n)*XX-AT Atlantis\n(?:(?!XX-AT|BR-SP ).*\n)*CH-ZH Zürich$/m,
-  "docs/how-to/migrate.md": /^- SADD .*TOOLARGE[^]*^0{19}2\n0{18}10\n.*"parcel":1234567890123456789/m,
+  "docs/redis.md": /^(?=[^]*^- ZADD )(?=[^]*^- SADD .*TOOLARGE)[^]*^OK\nOK\n1$/m,
+  "docs/how-to/migrate.md": /^0{19}2\n0{18}10\n.*"parcel":1234567890123456789/m,
   "docs/tutorial.md":
     /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"honey":1\}[^]*Please log in.*\n\{'bread': 1, 'milk': 1\}\nmerging 2 siblings\n.*'ada'.*\n(valid\n)+expired\n[^]*^\{"items":\{"tea":1\}\}$/m,
 };
@@ -45,7 +46,6 @@ const PAGES = {
   "docs/recipes.md#log-a-user-out-everywhere": /^404$/,
   "docs/users.md#quotas": /^uploads .*10(\.0)? GiB/,
   "docs/recipes.md#limit-the-rate-of-requests": /^1$/,
-  "docs/how-to/redis-clients.md": /^1$/,
   "docs/install.md#on-your-own-machine": /^hello$/,
   "docs/recipes.md#find-a-value-by-a-second-attribute": /^ada$/,
   "docs/recipes.md#store-sessions": /^404$/,

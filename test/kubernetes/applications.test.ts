@@ -19,7 +19,7 @@ import { copyShopFiles, SHOP } from "./workload/shop-files.ts";
 const data = new TestNamespace("data");
 const shop = new TestNamespace("shop");
 const APPLICATIONS_PAGE = "docs/clients.md";
-const REDIS_PAGE = "docs/how-to/redis-clients.md";
+const REDIS_PAGE = "docs/redis.md";
 const OPERATIONS_PAGES = ["docs/how-to/operate-in-kubernetes.md", "docs/how-to/recovery.md"];
 
 /**

@@ -46,10 +46,10 @@ export class Program {
   }
 }
 
-/** Returns the first code block under this heading of the how-to page. */
+/** Returns the first code block under this heading of the page on Redis. */
 export function readExample(heading: string): string {
-  const page = readFileSync(`${ROOT}docs/how-to/redis-clients.md`, "utf8");
+  const page = readFileSync(`${ROOT}docs/redis.md`, "utf8");
   const block = /```\w+\n([^]*?)```/.exec(page.split(`# ${heading}\n`)[1] ?? "")?.[1];
-  if (block === undefined) throw new Error(`docs/how-to/redis-clients.md has no example under "${heading}"`);
+  if (block === undefined) throw new Error(`docs/redis.md has no example under "${heading}"`);
   return block;
 }

@@ -1,6 +1,6 @@
 /**
  * A sequence of Redis commands, with the places where the Redis listener deliberately replies differently
- * from Redis (docs/reference/redis.md lists them all). Each case starts with an empty database.
+ * from Redis (docs/redis.md lists them all). Each case starts with an empty database.
  */
 export interface RedisCase {
   readonly name: string;
