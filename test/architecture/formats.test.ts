@@ -43,12 +43,12 @@ describe("formats", () => {
   it("has a version for its schema and protocol, and speaks the protocol of the previous version", () => {
     const read = (name: string): string => readFileSync(path.join(projectRoot(), name), "utf8");
     const { version } = JSON.parse(read("package.json")) as { version: string };
-    const [current, previous] = read("docs/reference/compatibility.md")
+    const [current, previous] = read("docs/operations.md")
       .matchAll(/^\| (\d+\.\d+\.\d+) +\| (\d+) +\| (\d+) /gm)
       .map((row) => ({ version: row[1], schema: Number(row[2]), protocol: Number(row[3]) }));
     const advice =
       "Only the version tells users that their nodes differ, so a new format needs a new one. Run " +
-      "release/set-version.sh, and add its row at the top of the formats in docs/reference/compatibility.md";
+      "release/set-version.sh, and add its row at the top of the formats in docs/operations.md";
     expect(current, advice).to.deep.equal({ version, schema: SCHEMA_VERSION, protocol: PROTOCOL_VERSION });
     expect(previous!.version, advice).to.not.equal(version);
     expect(OLDEST_PROTOCOL_VERSION, "a rolling upgrade needs the previous version's protocol").to.be.at.most(

@@ -7,7 +7,7 @@ import { eventually, until } from "../support/until.ts";
 import { EarlierVersion, PREVIOUS_COMMIT } from "./harness/earlier-version.ts";
 import { UpgradedCluster } from "./harness/upgrade-load.ts";
 
-/** Follows docs/how-to/upgrade.md. */
+/** Follows docs/operations.md#upgrade. */
 describe("faults: an upgrade from commit 2d22a09a, whose protocol the nodes no longer speak", function () {
   this.timeout(900_000);
   let upgrade: UpgradedCluster;

@@ -74,7 +74,7 @@ async function retryPut(client: DynamoClient): Promise<void> {
   await client.put("plain", "retried", "a retry", { requestId: "retried", attempt: 2 });
 }
 
-/** See docs/reference/compatibility.md. */
+/** See docs/operations.md#compatibility. */
 describe("compatibility: the fixtures of 0.9.0", () => {
   const secretFile = path.join(directory, "cluster-secret");
   const { recordedAt, credentials, buckets, entries } = readFixture("contents.json") as Contents;

@@ -46,7 +46,7 @@ export interface PeerConnectorOptions {
 }
 
 const INCOMPATIBLE_ACTION =
-  "stop all nodes of the older version, and start them with the newer one (docs/how-to/upgrade.md)";
+  "stop all nodes of the older version, and start them with the newer one (docs/operations.md#upgrade)";
 
 /** These failures occur occasionally between healthy peers, so they are logged at debug level. */
 const BENIGN_FAILURES: ReadonlySet<string> = new Set(["already_connected", "self", "no_session"]);
