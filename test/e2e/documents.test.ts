@@ -55,7 +55,7 @@ const PAGES = {
 /** Its last command needs a context that an earlier one prints. */
 const SIBLINGS = "docs/how-it-works.md#concurrent-writes";
 /** Looks for a failed request, which its test must first cause. */
-const HOT_KEYS = "docs/how-to/hot-keys.md";
+const HOT_KEYS = "docs/production.md";
 /** Needs three machines, so three-machines.test.ts covers it. */
 const THREE_MACHINES = "docs/install.md#on-three-machines";
 /** documented-ca.test.ts covers it. */
