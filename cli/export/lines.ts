@@ -8,7 +8,7 @@ import { hasOtherCharset, isJson, isJsonType, JSON_TYPE, TEXT_TYPE } from "../..
 import { bucketKind, DEFAULT_CONTENT_TYPE, MAX_BUCKET_BYTES, MAX_KEY_BYTES } from "../../common/api/http.ts";
 
 /**
- * The JSON Lines that an import reads (docs/how-to/data-in-and-out.md). A plain line has one value and literal names.
+ * The JSON Lines that an import reads (docs/moving-data.md). A plain line has one value and literal names.
  * An export line has `siblings`, base64 and percent-encoded names, and so has a `converted` one, which comes from
  * another store. Nothing is guessed or ignored, because another tool may have written the file.
  */

@@ -26,7 +26,8 @@ const WALKTHROUGHS = {
   "docs/watches-and-feeds.md#follow-a-bucket":
     /^\d{4,}\n[^]*"key":"AD-02","siblings":\[\][^]*^BR-SP São Paulo\n(?:(?!XX-AT).*\n)*XX-AT Atlantis\n(?:(?!XX-AT|BR-SP ).*\n)*CH-ZH Zürich$/m,
   "docs/redis.md": /^(?=[^]*^- ZADD )(?=[^]*^- SADD .*TOOLARGE)[^]*^OK\nOK\n1$/m,
-  "docs/how-to/migrate.md": /^0{19}2\n0{18}10\n.*"parcel":1234567890123456789/m,
+  "docs/moving-data.md":
+    /^The load generator used \d+ %[^]*^0{19}2\n0{18}10\n.*"parcel":1234567890123456789/m,
   "docs/tutorial.md":
     /"bread".*\n[^]*"bread".*"milk"[^]*Too few nodes[^]*"user":"grace".*"tea"[^]*^\{"honey":1\}[^]*Please log in.*\n\{'bread': 1, 'milk': 1\}\nmerging 2 siblings\n.*'ada'.*\n(valid\n)+expired\n[^]*^\{"items":\{"tea":1\}\}$/m,
 };
@@ -40,7 +41,6 @@ const PAGES = {
   "docs/security.md#the-audit-log": /"user":"cluster".*"name":"ada"/,
   "docs/how-to/backups.md": /^\["book"\]\{"bucket":"carts","key":"alice",/,
   "docs/how-it-works.md#choose-r-and-w": /^on$/,
-  "docs/how-to/data-in-and-out.md": /^The load generator used \d+ %/,
   "docs/watches-and-feeds.md#watch-a-key": /^\{"newCheckout":true\}$/,
   "docs/recipes.md#keep-an-inbox-in-order": /^2026-12-20T17:45:00Z_90c1$/,
   "docs/recipes.md#log-a-user-out-everywhere": /^404$/,
@@ -192,7 +192,9 @@ describe("the commands in the documentation run as written", function () {
         .join("")
         .replace("make up", "./dynamokv local up")
         .replace("make shop", () => START_SHOP)
-        .replace("make wipe", "./dynamokv local wipe");
+        .replace("make wipe", "./dynamokv local wipe")
+        // A longer benchmark would test nothing more and would keep all cores busy.
+        .replace("bench --seconds 10", "bench --seconds 2");
       expect(await shell(commands)).to.match(results);
     });
   }
@@ -204,9 +206,7 @@ describe("the commands in the documentation run as written", function () {
         // Everything is already compiled.
         .replaceAll("make wipe && ", "./dynamokv local wipe && ")
         .replaceAll("make up", "./dynamokv local up")
-        .replaceAll("make wipe", "echo && true")
-        // A longer benchmark would test nothing more and would keep all cores busy.
-        .replaceAll("bench --seconds 10", "bench --seconds 2");
+        .replaceAll("make wipe", "echo && true");
       expect((await shell(commands)).trimEnd().split("\n").at(-1)).to.match(lastLine);
     });
   }
