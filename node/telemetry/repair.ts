@@ -260,7 +260,7 @@ export const handoffEvents: EventTable<HandoffEvent, ReturnType<typeof handoffMe
       message: `rejected ${pluralize(count, "hint")}: hints.db has reached its size limit at ${hintBytes} bytes`,
       action:
         "restart the nodes that are down, replace any node whose disk is lost " +
-        "(docs/how-to/recovery.md), or raise max-hint-bytes",
+        "(docs/recovery.md), or raise max-hint-bytes",
       throttleBy: "",
     }),
   },

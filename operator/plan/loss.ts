@@ -175,7 +175,7 @@ export function lossDecisionStep(observed: ObservedState, nodes: readonly NodeVi
       `${problem}. ${predictLoss(ids, { observed, nodes, ring })} You must decide: ` +
         `${mayReturn ? "bring back their hosts and volumes, or " : ""}go on without that data by running ${command}. ` +
         `The operator then ${mayReturn ? "deletes those volumes and " : ""}replaces the nodes. ` +
-        "See docs/how-to/recovery.md",
+        "See docs/recovery.md",
     )
   );
 }

@@ -449,7 +449,7 @@ function membersMissing({ ring, memberPods, serving, step }: ClusterSummary): st
   if (missing <= 0) return undefined;
   const advice = ["NodeRejoining", "WaitingForNodes"].includes(step.reason)
     ? step.message
-    : "restart them. If their volumes are gone for good, see docs/how-to/recovery.md";
+    : "restart them. If their volumes are gone for good, see docs/recovery.md";
   return `${missing} of ${ring.members.length} members cannot be found: ${advice}`;
 }
 

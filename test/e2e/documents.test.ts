@@ -67,7 +67,7 @@ const GENERATED_CLIENTS = ["docs/go.md", "docs/java.md"];
 /** Runs the contract's cases, as `make check` does. */
 const CONTRACT = "docs/clients.md#the-client-contract";
 /** These need Kubernetes, so other-installs.test.ts and applications.test.ts in test/kubernetes cover them. */
-const IN_KUBERNETES = ["docs/install.md#in-kubernetes", "docs/operations.md", "docs/how-to/recovery.md"];
+const IN_KUBERNETES = ["docs/install.md#in-kubernetes", "docs/operations.md", "docs/recovery.md"];
 
 /** Runs all `sh` blocks of a page in order in one shell, against a fresh cluster on the default ports. */
 describe("the commands in the documentation run as written", function () {

@@ -20,7 +20,7 @@ const KEYS = Array.from({ length: 50 }, (_, i) => `key-${i}`);
 /** Only catches a wait that cannot end. */
 const WAIT = { timeoutMs: 60_000, pollMs: 250 };
 
-/** An administrator's mistakes are refused, or have the way back that docs/how-to/recovery.md describes. */
+/** An administrator's mistakes are refused, or have the way back that docs/recovery.md describes. */
 describe("cluster: an administrator's mistakes", function () {
   this.timeout(240_000);
   let scene: Scene;
@@ -84,9 +84,7 @@ describe("cluster: an administrator's mistakes", function () {
       fileURLToPath(new URL("../../dynamokv", import.meta.url)),
       path.join(second.directory, "dynamokv"),
     );
-    const rescue = readBlocks("docs/how-to/recovery.md", "sh").find((block) =>
-      block.includes("mkdir rescue"),
-    );
+    const rescue = readBlocks("docs/recovery.md", "sh").find((block) => block.includes("mkdir rescue"));
     const script = `trap 'kill $! 2>/dev/null || true' EXIT\n${rescue}`;
     await promisify(execFile)("bash", ["-euc", script], { cwd: second.directory, timeout: WAIT.timeoutMs });
     const file = path.join(second.directory, "rescued.jsonl");

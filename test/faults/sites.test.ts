@@ -13,7 +13,7 @@ import type { FaultNode } from "../support/real/fault-node.ts";
 import type { Heal } from "./harness/fault.ts";
 import { openRedis } from "../support/api/redis-client.ts";
 
-/** Follows docs/how-to/lose-a-site.md beside clients without retries, and prints their latencies. */
+/** Follows docs/recovery.md#survive-the-loss-of-a-site beside clients without retries, and prints their latencies. */
 const SITES = ["a", "b", "c"];
 /** Between a and b, a and c, and b and c. */
 const ROUND_TRIPS_MS = [30, 80, 60];

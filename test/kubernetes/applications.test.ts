@@ -20,7 +20,7 @@ const data = new TestNamespace("data");
 const shop = new TestNamespace("shop");
 const APPLICATIONS_PAGE = "docs/clients.md";
 const REDIS_PAGE = "docs/redis.md";
-const OPERATIONS_PAGES = ["docs/operations.md", "docs/how-to/recovery.md"];
+const OPERATIONS_PAGES = ["docs/operations.md", "docs/recovery.md"];
 
 /**
  * Appended to the documented Express application. Eight visitors count their requests in their sessions,

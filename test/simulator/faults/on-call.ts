@@ -20,7 +20,7 @@ interface Command {
 }
 
 /**
- * The administrator after a disaster, who follows docs/how-to/recovery.md: forgets the lost nodes, replaces or removes
+ * The administrator after a disaster, who follows docs/recovery.md: forgets the lost nodes, replaces or removes
  * them, and acknowledges the loss. Each command goes to a random member and is planned from that member's ring. One
  * that is refused is not repeated as it was, but chosen anew.
  */

@@ -180,9 +180,7 @@ describe("operator: status", () => {
     expect(statusOf(missing).phase).to.equal("Degraded");
     expect(condition(missing, "Ready").status).to.equal("False");
     expect(condition(missing, "Degraded")).to.include({ status: "True", reason: "MembersMissing" });
-    expect(condition(missing, "Degraded").message)
-      .to.include("1 of 3")
-      .and.include("docs/how-to/recovery.md");
+    expect(condition(missing, "Degraded").message).to.include("1 of 3").and.include("docs/recovery.md");
     const rejoining = makeScalingState({
       size: 3,
       pods: 3,
