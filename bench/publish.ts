@@ -23,7 +23,7 @@ export const RESULTS = "bench/results.json";
 export const BULK_RESULTS = "bench/bulk/results.json";
 export const OVERLOAD_RESULTS = "bench/overload/results.json";
 /** Users find the results on this page, and the full tables beside the tools. */
-export const PAGE = "docs/concepts/benchmarks.md";
+export const PAGE = "docs/comparison.md";
 const TABLES = "bench/README.md";
 export const FAILOVER_RESULTS = "bench/failover/results.json";
 export const SCALE_RESULTS = "bench/scale/results.json";

@@ -1,4 +1,4 @@
-/** Generates the results in docs/concepts/reliability.md from the result files in the repository. */
+/** Generates the results in docs/comparison.md#reliability from the result files in the repository. */
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { format, resolveConfig } from "prettier";
@@ -8,7 +8,7 @@ import { type ExplorationSummary, listFailures, readSummary } from "../test/simu
 import { type Detection, readDetections } from "../test/simulator/mutants/detection.ts";
 import { type FaultSummary, readFaultSummaries } from "../test/faults/harness/results.ts";
 
-const PAGE = path.join(import.meta.dirname, "concepts/reliability.md");
+const PAGE = path.join(import.meta.dirname, "comparison.md");
 const EXPLORATION = path.join(import.meta.dirname, "../test/simulator/exploration.json");
 
 interface Row {
@@ -41,7 +41,7 @@ export async function writeReliabilityPage(): Promise<void> {
     const existing = page.split("\n\n").find((paragraph) => paragraph.startsWith(`**${why}.**`));
     return existing ?? `**${why}.** The cause is not known yet.`;
   });
-  const withResults = replaceGeneratedSection(page, "results", [table, ...explanations].join("\n\n"));
+  const withResults = replaceGeneratedSection(page, "tests", [table, ...explanations].join("\n\n"));
   const text = replaceGeneratedSection(withResults, "forgeries", describeForgeries(exploration));
   writeFileSync(PAGE, await format(text, { ...(await resolveConfig(PAGE)), filepath: PAGE }));
 }

@@ -6,7 +6,7 @@ import { projectFiles } from "../support/source-tree.ts";
 describe("architecture: benchmark results", () => {
   it("the charts and tables match the stored results (npm run bench -- --render)", async () => {
     const files = projectFiles((path) =>
-      /^bench\/README\.md$|^docs\/(?:concepts|pictures)\/benchmark/.test(path),
+      /^bench\/README\.md$|^docs\/(?:comparison\.md$|pictures\/benchmark)/.test(path),
     );
     expect(Object.fromEntries(files.map(({ path, text }) => [path, text]))).to.deep.equal(
       await generateFiles(),
@@ -17,7 +17,7 @@ describe("architecture: benchmark results", () => {
     const [readme] = projectFiles((path) => path === "README.md");
     const section = /^## Performance$(.*?)^## /ms.exec(readme!.text)![1]!.replaceAll("\n", " ");
     const figures = section.match(/\d[\d,]+\d(?: to [\d,]+\d)?/g)!.map((each) => each.replace(" to ", "–"));
-    const page = (await generateFiles())["docs/concepts/benchmarks.md"]!;
+    const page = (await generateFiles())["docs/comparison.md"]!;
     expect(page.split("|").map((cell) => cell.trim())).to.include.members(figures);
   });
 });
