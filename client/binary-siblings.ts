@@ -1,6 +1,6 @@
 import { type EntryFields, Sibling } from "./entry.ts";
 
-/** Parses the format of docs/reference/http-api.md#binary-siblings. */
+/** Parses the format of docs/http.md#binary-siblings. */
 
 /** The values are views of `bytes`. Returns undefined if those are malformed. */
 export function parseBinarySiblings(

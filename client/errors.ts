@@ -7,7 +7,7 @@
  */
 export class DynamoError extends Error {
   override readonly name = "DynamoError";
-  /** A server error code (docs/reference/http-api.md) or a ClientErrorCode. */
+  /** A server error code (docs/http.md) or a ClientErrorCode. */
   readonly code: string;
   /** The HTTP status of the last response, or undefined if there was none. */
   readonly status: number | undefined;

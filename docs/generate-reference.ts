@@ -125,14 +125,14 @@ function renderApi(title: string, file: string, document: object, client?: objec
   const schemas = Object.entries(components.schemas).toSorted(([a], [b]) => a.localeCompare(b, "en"));
   return page(title, "common/api by `npm run openapi`", [
     `${info.description} This page is generated from [${file}](${file}). See ` +
-      "[HTTP API conventions](http-api.md) for contexts, retries, authentication, errors and limits.",
+      "[HTTP](../http.md) for contexts, retries, authentication, errors and limits.",
     table(
       ["Endpoint", "Purpose"],
       endpoints.map(({ heading, operation }) => [linkTo(heading), operation.summary]),
     ),
     ...endpoints.flatMap(({ heading, operation }) => [
       `## ${heading}`,
-      `${operation.summary}.${operation.security === undefined ? "" : " Requires an [administrator](http-api.md#authentication)."}`,
+      `${operation.summary}.${operation.security === undefined ? "" : " Requires an [administrator](../http.md#authentication)."}`,
       ...(referToOriginal({ heading, operation }) ?? renderOperation(operation, shared)),
     ]),
     ...renderSharedRows("Common parameters", PARAMETER_COLUMNS, shared.parameters),

@@ -1,4 +1,4 @@
-// Converts a full export in the format "DynamoDB JSON" to lines for `dynamokv import` (docs/moving-data.md#migrate-from-another-store).
+// Converts a full export in the format "DynamoDB JSON" to lines for `dynamokv import` (docs/moving-data.md).
 // Needs Node.js 26 or later.
 import { isUtf8 } from "node:buffer";
 import { pipeline } from "node:stream/promises";

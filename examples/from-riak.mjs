@@ -1,4 +1,4 @@
-// Reads a bucket through Riak's HTTP API, and prints it as lines for `dynamokv import` (docs/moving-data.md#migrate-from-another-store).
+// Reads a bucket through Riak's HTTP API, and prints it as lines for `dynamokv import` (docs/moving-data.md).
 import { once } from "node:events";
 import { gunzipSync } from "node:zlib";
 

@@ -18,7 +18,7 @@ var (
 
 // An Error describes a failed call.
 type Error struct {
-	// Code is stable, and meant for programs. It is a node's (docs/reference/http-api.md), that of a variable such as
+	// Code is stable, and meant for programs. It is a node's (docs/http.md), that of a variable such as
 	// [ErrLeaseLost], or one of these:
 	//
 	//   - invalid_argument: nothing was written

@@ -1,6 +1,6 @@
 package dynamokv
 
-// This file has the frames of a stream. See the section "Streams" of docs/reference/http-api.md.
+// This file has the frames of a stream. See the section "Streams" of docs/http.md.
 
 import (
 	"encoding/binary"

@@ -1,6 +1,6 @@
 package dynamokv
 
-// This file reads both forms of the siblings format. See "Binary siblings" in docs/reference/http-api.md.
+// This file reads both forms of the siblings format. See "Binary siblings" in docs/http.md.
 
 import (
 	"cmp"

@@ -27,7 +27,7 @@ export function isRedisDatabase(name: string): boolean {
  * (node/http/responses.ts).
  */
 export const SIBLINGS_TYPE = "application/vnd.dynamokv.siblings+json";
-/** The same without JSON and base64 (docs/reference/http-api.md#binary-siblings). */
+/** The same without JSON and base64 (docs/http.md#binary-siblings). */
 export const BINARY_SIBLINGS_TYPE = "application/vnd.dynamokv.siblings";
 
 /** A client-chosen request ID. A retry with the same ID is the same write. Included in every response. */

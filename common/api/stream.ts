@@ -1,4 +1,4 @@
-/** The frames of a stream, which carries many calls on one WebSocket. See docs/reference/http-api.md#streams. */
+/** The frames of a stream, which carries many calls on one WebSocket. See docs/http.md#streams. */
 
 export const STREAM_PATH = "/v1/stream";
 /** The WebSocket subprotocol. A change to the frames needs a new one. */

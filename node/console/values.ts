@@ -3,7 +3,7 @@ import { indentJson, splitArray } from "./json-text.ts";
 /** Formatting, comparison and merging of values for the Data page. */
 
 /**
- * A response of `GET /v1/kv/{bucket}` (docs/reference/http-api.md). Keys are percent-encoded as in a URL
+ * A response of `GET /v1/kv/{bucket}` (docs/http.md). Keys are percent-encoded as in a URL
  * path.
  */
 export interface KeyPage {

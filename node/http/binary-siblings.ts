@@ -2,7 +2,7 @@ import type { IncomingHttpHeaders } from "node:http";
 import { BINARY_SIBLINGS_TYPE } from "../../common/api/http.ts";
 import type { VisibleSibling } from "../core/version/kind.ts";
 
-/** The siblings format without JSON and base64 (docs/reference/http-api.md#binary-siblings). */
+/** The siblings format without JSON and base64 (docs/http.md#binary-siblings). */
 
 export interface Siblings {
   readonly siblings: readonly VisibleSibling[];

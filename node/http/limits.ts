@@ -6,7 +6,7 @@ import {
 } from "../server/connections.ts";
 
 /**
- * Limits of the HTTP servers, documented in docs/reference/http-api.md. The defaults suit one core and 1 KiB
+ * Limits of the HTTP servers, documented in docs/http.md. The defaults suit one core and 1 KiB
  * values.
  */
 export interface HttpLimits extends ConnectionLimits {

@@ -66,11 +66,9 @@ describe("architecture: reference tables", () => {
     for (const [page, text] of Object.entries(referencePages())) expect(read(page), page).to.equal(text);
   });
 
-  it("docs/reference/http-api.md lists every error code of the client port", () => {
+  it("docs/http.md lists every error code of the client port", () => {
     const columns = ["status", "code"];
-    const rows = ["4", "5"].flatMap((status) =>
-      readTableRows(read("docs/reference/http-api.md"), status, columns),
-    );
+    const rows = ["4", "5"].flatMap((status) => readTableRows(read("docs/http.md"), status, columns));
     const types = {
       BadRequestCode: "node/http/errors.ts",
       RequestErrorCode: "node/core/coordinator/types.ts",

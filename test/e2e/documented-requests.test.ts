@@ -8,7 +8,7 @@ import { PYTHON } from "./python-runner.ts";
 describe("the HTTP reference's example for Python's requests", () => {
   const program = `import json, requests, sys, uuid
 session, url, merge = requests.Session(), sys.argv[1], list
-${readBlocks("docs/reference/http-api.md", "python")[0]!}`;
+${readBlocks("docs/http.md", "python")[0]!}`;
 
   /** Resolves with whether the example has ended without an error. */
   async function succeeds(responseToPut: ScriptedResponse): Promise<boolean> {

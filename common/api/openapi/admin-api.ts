@@ -22,7 +22,7 @@ import {
 import { Siblings } from "./client-schemas.ts";
 import { type Api, json, openApiDocument, type Operation, type Parameter } from "./document.ts";
 
-/** The OpenAPI description of the admin port, except the web console. See docs/reference/http-api.md. */
+/** The OpenAPI description of the admin port, except the web console. See docs/http.md. */
 
 /** Describes a read-only operation that returns JSON. */
 function readOperation(

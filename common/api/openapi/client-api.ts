@@ -39,7 +39,7 @@ import {
   type Parameter,
 } from "./document.ts";
 
-/** The OpenAPI description of the client port. See docs/reference/http-api.md. */
+/** The OpenAPI description of the client port. See docs/http.md. */
 
 const path = (name: string, description: string): Parameter => ({
   name,

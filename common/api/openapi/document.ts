@@ -105,7 +105,7 @@ const ADMINISTRATOR = {
 const TOKEN = {
   type: "http",
   scheme: "bearer",
-  description: "The admin token, derived from the cluster secret. See docs/reference/http-api.md.",
+  description: "The admin token, derived from the cluster secret. See docs/http.md.",
 };
 
 const USER = {

@@ -4,7 +4,7 @@ import { HttpError } from "../errors.ts";
 import { MAX_HEADERS } from "../limits.ts";
 import type { KvRequest } from "../request-context.ts";
 
-/** The text of a frame's head (docs/reference/http-api.md#streams). */
+/** The text of a frame's head (docs/http.md#streams). */
 
 /** Both patterns are unambiguous, so they run in linear time. */
 const REQUEST_LINE = /([A-Z]{1,16}) (\/[\x21-\x7e]*)/y;

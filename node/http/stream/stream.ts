@@ -29,7 +29,7 @@ const FRAMES_PER_TIME_CHECK = 32;
 const CloseStatus = { goingAway: 1001, protocolError: 1002, notBinary: 1003, internalError: 1011 } as const;
 
 /**
- * The node's end of one stream (docs/reference/http-api.md#streams).
+ * The node's end of one stream (docs/http.md#streams).
  *
  * Invariant: once a cancellation has been confirmed, or the connection has begun to close, `isGone` is true for the call.
  */

@@ -15,7 +15,7 @@ import { SeededRandom } from "../../support/seeded-random.ts";
 const HELP = `usage: node test/faults/harness/main.ts [--hours 1] [--scenarios REGEXP | --mixed] [--seed N] [--fresh] [--page-only] [--output json]
 
 Runs the fault tests repeatedly in a private network namespace, and adds each run to .local/faults/results.jsonl. Then
-it summarizes all runs of that kind in test/faults/results.json, and updates the table in docs/comparison.md#reliability.
+it summarizes all runs of that kind in test/faults/results.json, and updates the table in docs/comparison.md.
 Requires Linux, nft, cc, and either root or user namespaces.
 
   --hours N           how long to run; the last run is completed (default 1)
@@ -106,7 +106,7 @@ async function main(args: readonly string[]): Promise<void> {
   print(
     options,
     `total: ${runs} runs, ${failedRuns} failed, ${operations} operations, ${lost} lost, ${resurrected} ` +
-      `resurrected, ${corrupt} corrupt; see docs/comparison.md#reliability`,
+      `resurrected, ${corrupt} corrupt; see docs/comparison.md`,
   );
 }
 

@@ -155,7 +155,7 @@ export function severalValues(...texts: string[]): ScriptedResponse {
   };
 }
 
-/** The form of docs/reference/http-api.md#binary-siblings, with the ETag "2". */
+/** The form of docs/http.md#binary-siblings, with the ETag "2". */
 export function binarySiblings(
   texts: readonly string[],
   context = "of-all",

@@ -13,7 +13,7 @@ import {
   STREAM_PROTOCOL,
 } from "../../../common/api/stream.ts";
 
-/** The node's side of streams (docs/reference/http-api.md#streams), for servers whose responses are scripted. */
+/** The node's side of streams (docs/http.md#streams), for servers whose responses are scripted. */
 
 export interface ScriptedResponse {
   readonly status: number;

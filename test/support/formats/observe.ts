@@ -102,7 +102,7 @@ export async function findFailedSequels(api: Api, sequels: readonly Sequel[]): P
   return failures;
 }
 
-/** See "Retries" in docs/reference/http-api.md. */
+/** See "Retries" in docs/http.md. */
 const [MAX_FIRST_ATTEMPT_AGE_MS, MAX_RETRY_AGE_MS] = [3_000, 50_000];
 
 function isExpected({ request, status, tokenAbove }: SequelWrite, reply: Reply): boolean {

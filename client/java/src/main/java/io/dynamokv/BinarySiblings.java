@@ -7,7 +7,7 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Objects;
 
-/** Parses the format under "Binary siblings" in docs/reference/http-api.md. */
+/** Parses the format under "Binary siblings" in docs/http.md. */
 final class BinarySiblings {
   static final String CONTENT_TYPE = "application/vnd.dynamokv.siblings";
   /** The body begins with two counts of owners, which an entry does not have. */

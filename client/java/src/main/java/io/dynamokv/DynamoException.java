@@ -43,7 +43,7 @@ public final class DynamoException extends RuntimeException {
   }
 
   /**
-   * A node's error code (docs/reference/http-api.md), or one of these:
+   * A node's error code (docs/http.md), or one of these:
    *
    * <ul>
    *   <li>{@code unreachable}: no connection could be established

@@ -9,7 +9,7 @@ import okio.Buffer;
 import okio.ByteString;
 
 /**
- * A frame of a stream, as under "Streams" in docs/reference/http-api.md.
+ * A frame of a stream, as under "Streams" in docs/http.md.
  *
  * @param call the number of a call, or the size of the window
  */
