@@ -1,7 +1,7 @@
 import { expect } from "chai";
 import { type ClusterMetrics, measureCluster } from "./scale-metrics.ts";
 
-/** Verifies the claims of docs/contributing/simulator.md on small clusters. */
+/** Verifies the claims of docs/contributing/testing.md#the-simulator on small clusters. */
 describe("simulator: scale", () => {
   const clusters: ClusterMetrics[] = [];
 

@@ -1,4 +1,4 @@
-/** Runs the skaffold commands from docs/contributing/debugging.md. */
+/** Runs the skaffold commands from docs/contributing/testing.md#debugging. */
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 
