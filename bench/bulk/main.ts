@@ -16,7 +16,7 @@ import { describeMachine, type SystemUnderTest, withSystems } from "../system.ts
 import { BUCKET, type BulkCluster, bulkOperations, fill, type Operation } from "./operations.ts";
 import { bulkReport, type BulkResult, type OperationResult } from "./report.ts";
 
-/** `make bench-bulk`: measures bulk operations, and what they cost the clients of the same cluster. */
+/** `make bench BENCH=bulk`: measures bulk operations, and what they cost the clients of the same cluster. */
 
 interface Options {
   readonly commit?: string;

@@ -32,7 +32,7 @@ import {
   type View,
 } from "./summary.ts";
 
-/** `make bench-failover`: measures what clients see while nodes fail. */
+/** `make bench BENCH=failover`: measures what clients see while nodes fail. */
 
 interface Subject {
   /** Without one, it is DynamoKV. */

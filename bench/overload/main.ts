@@ -21,7 +21,7 @@ import { describeProgress, isFlood, overloadReport, type OverloadResults, type R
 import { type Bench, runScenario, storeKeys, warmUp } from "./run.ts";
 import { SCENARIOS } from "./scenarios.ts";
 
-/** `make bench-overload`: measures how a cluster behaves when it receives more requests than it can serve. */
+/** `make bench BENCH=overload`: measures how a cluster behaves when it receives more requests than it can serve. */
 
 interface Options {
   readonly only?: readonly string[];

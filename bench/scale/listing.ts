@@ -15,7 +15,7 @@ import type { preload } from "../preload.ts";
 import { formatFigure, formatInteger, markdownTable } from "../report.ts";
 import { type StartSystem, type SystemUnderTest, withSystems } from "../system.ts";
 
-/** `make bench-listing`: measures what listings cost, and what their index adds to a put. */
+/** `make bench BENCH=listing`: measures what listings cost, and what their index adds to a put. */
 
 interface Options {
   readonly keys: number;

@@ -30,7 +30,7 @@ import {
   type ScaleResults,
 } from "./report.ts";
 
-/** `make bench-scale`: measures how costs grow with the number of keys and of nodes. */
+/** `make bench BENCH=scale`: measures how costs grow with the number of keys and of nodes. */
 
 interface Options {
   readonly only: readonly PartName[];

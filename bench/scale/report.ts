@@ -14,7 +14,7 @@ import {
 } from "../report.ts";
 import type { Workload } from "../workloads.ts";
 
-/** The stored results of `make bench-scale`, and their tables and charts. */
+/** The stored results of `make bench BENCH=scale`, and their tables and charts. */
 
 export const PARTS = ["keys", "low-memory", "nodes", "simulator"] as const;
 export type PartName = (typeof PARTS)[number];
