@@ -20,7 +20,20 @@ export interface Regression {
 
 export function writeRegression(path: string, { violation, seed, mutant, schedule }: Regression): void {
   const json = { violation, seed, mutant, schedule: scheduleToJson(schedule) };
-  writeFileSync(path, `${JSON.stringify(json, undefined, 2)}\n`);
+  writeFileSync(path, `${formatJson(json, "")}\n`);
+}
+
+/** Gives one line to each operation, each fault and each field of the scenario, which lie at the third level. */
+function formatJson(value: unknown, indent: string): string {
+  const inner = `${indent}  `;
+  if (Array.isArray(value) && typeof value[0] === "object")
+    return `[\n${value.map((each) => inner + JSON.stringify(each)).join(",\n")}\n${indent}]`;
+  if (typeof value !== "object" || value === null || Array.isArray(value) || indent.length === 6)
+    return JSON.stringify(value);
+  const fields = Object.entries(value)
+    .filter(([, field]) => field !== undefined)
+    .map(([name, field]) => `${inner}"${name}": ${formatJson(field, inner)}`);
+  return `{\n${fields.join(",\n")}\n${indent}}`;
 }
 
 /** Does not validate the file, because it is part of the repository. */
