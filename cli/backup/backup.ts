@@ -30,6 +30,7 @@ import { fetchQuorums, PageReader, settleHints } from "./completeness.ts";
 import { createEncrypter } from "./crypto.ts";
 import {
   type BackupFile,
+  createBackupId,
   dataDirectory,
   type Gap,
   isFinished,
@@ -86,7 +87,7 @@ export async function createBackup(options: BackupOptions, io: CliIo): Promise<M
 
   const resumed = await findResumable(options, runStartedAt.getTime(), io);
   const start = resumed ?? {
-    id: `${runStartedAt.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`,
+    id: createBackupId(runStartedAt),
     cursors: initialCursors(SEGMENTS_PER_MEMBER * parallel),
     files: [],
     unreadable: 0,
@@ -279,9 +280,12 @@ function countKeys(files: readonly BackupFile[]): number {
  * A file is written out once its lines reach this size, which they may exceed by one page. An interrupted backup or
  * restore repeats the files that it was working on.
  */
-const FILE_BYTES = 6 * 1024 * 1024;
+export const FILE_BYTES = 6 * 1024 * 1024;
 
-const compress = promisify(gzip);
+export function compressLines(lines: Buffer): Promise<Buffer> {
+  // The lowest level is three times as fast and compresses base64 just as well.
+  return promisify(gzip)(lines, { level: 1 });
+}
 
 /** A file that is still being built in memory. */
 interface OpenFile {
@@ -347,8 +351,7 @@ class FileWriter {
   }): Promise<void> {
     const open = this.#open.get(segment) ?? { chunks: [], keys: 0, uncompressedBytes: 0 };
     this.#open.set(segment, open);
-    // The lowest level is three times as fast and compresses base64 just as well.
-    if (keys > 0) open.chunks.push(await compress(lines, { level: 1 }));
+    if (keys > 0) open.chunks.push(await compressLines(lines));
     open.keys += keys;
     open.uncompressedBytes += lines.length;
     this.#keys += keys;

@@ -92,3 +92,40 @@ export async function readPrivateKey(
   age.addIdentity(identity);
   return { publicKey, decrypter: (stored) => age.decrypt(stored).catch(() => undefined) };
 }
+
+/** What a manifest or a segment says about its encryption. */
+interface Encrypted {
+  readonly id: string;
+  readonly encryptedTo?: readonly string[] | undefined;
+  readonly encryption?: Envelope | undefined;
+}
+
+/**
+ * Resolves with undefined if no key file was given. Rejects with DynamoError invalid_argument if the key does not
+ * match, or if the backup is not encrypted although the user expects it.
+ */
+export async function decrypterFor(
+  { id, encryptedTo, encryption }: Encrypted,
+  keyFile: string | undefined,
+): Promise<Decrypter | undefined> {
+  if (keyFile === undefined) return undefined;
+  if (encryptedTo === undefined)
+    throw new DynamoError(`backup ${id} is not encrypted; if you expect that, omit --key`, {
+      code: "invalid_argument",
+    });
+  const { decrypter, publicKey } = await readPrivateKey(keyFile, encryption);
+  if (encryptedTo.includes(publicKey)) return decrypter;
+  const message = `wrong key: the backup was encrypted for ${encryptedTo.join(" or ")}, but this private key belongs to ${publicKey}`;
+  throw new DynamoError(message, { code: "invalid_argument" });
+}
+
+/** Like `decrypterFor`, but also rejects if the backup is encrypted and no key file was given. */
+export async function requireDecrypter(
+  backup: Encrypted,
+  keyFile: string | undefined,
+): Promise<Decrypter | undefined> {
+  const { id, encryptedTo } = backup;
+  if (encryptedTo === undefined || keyFile !== undefined) return decrypterFor(backup, keyFile);
+  const message = `${id} is encrypted; pass the private key for ${encryptedTo.join(" or ")} with --key`;
+  throw new DynamoError(message, { code: "invalid_argument" });
+}

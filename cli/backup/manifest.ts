@@ -1,3 +1,4 @@
+import { randomBytes } from "node:crypto";
 import { isObject, parseJson } from "../../client/http.ts";
 import type { BucketSettings } from "../../common/api/admin.ts";
 import { isPublicKey } from "./crypto.ts";
@@ -87,6 +88,10 @@ export function manifestName({ clusterId, id }: BackupName): string {
 /** Whether a backup has less than half as many keys as another, and so may have been made after a data loss. */
 export function hasLostKeys(backup: Pick<Manifest, "keys">, other: Pick<Manifest, "keys">): boolean {
   return 2 * backup.keys < other.keys;
+}
+
+export function createBackupId(time: Date): string {
+  return `${time.toISOString().replaceAll(/[-:.]/g, "")}-${randomBytes(3).toString("hex")}`;
 }
 
 /** Returns when a backup started, or NaN if the text is not a backup ID and so belongs to a foreign file. */

@@ -17,8 +17,15 @@ export async function* readFileLines(
   file: BackupFile,
   decrypter: Decrypter | undefined,
 ): AsyncGenerator<Line, void, undefined> {
-  const { name } = file;
-  const stored = await readVerified(storage, file);
+  yield* decodeLines(await readVerified(storage, file), file.name, decrypter);
+}
+
+/** Decrypts and decompresses the contents of a file. Rejects with CorruptFileError if that fails. */
+export async function* decodeLines(
+  stored: Uint8Array,
+  name: string,
+  decrypter: Decrypter | undefined,
+): AsyncGenerator<Line, void, undefined> {
   const bytes = decrypter === undefined ? stored : await decrypter(stored, name);
   if (bytes === undefined)
     throw new CorruptFileError(`${name} cannot be decrypted: it was modified or has another key`);

@@ -3,19 +3,17 @@ import type { DynamoClient } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { isObject, parseJson, pathSegment } from "../../client/http.ts";
 import { type BatchImporter, type Counts, importLines, ImportProgress } from "../export/import.ts";
-import { type KeyLine, parseBackupLine } from "../export/lines.ts";
+import { type KeyLine, type Line, parseBackupLine } from "../export/lines.ts";
 import { type ModeFlags, modeOf } from "../import-run.ts";
 import type { CliIo } from "../io.ts";
 import { startsWith } from "../names.ts";
 import { type Attempt, retryWrite, withRetries } from "../retry.ts";
-import type { Decrypter } from "./crypto.ts";
-import type { BackupFile, Manifest } from "./manifest.ts";
-import { CorruptFileError, readFileLines } from "./read.ts";
+import type { BackupFile } from "./manifest.ts";
+import { CorruptFileError } from "./read.ts";
 import { CheckpointTimer, MAX_PARALLEL, mayResume, RESTORE_BUCKET, type ResumeFlags } from "./resume.ts";
-import type { BackupStorage } from "./storage.ts";
 
 /**
- * Restores the keys of a backup, one file per member at a time.
+ * Restores the keys of a backup or a restore point, one file per member at a time.
  *
  * The checkpoint is a key in the cluster that is being restored. It therefore needs neither a volume nor write access
  * to the backups, and does not outlive the keys that it stands for if the cluster is recreated.
@@ -28,14 +26,26 @@ export interface Scope extends ModeFlags {
   readonly only?: readonly string[] | undefined;
   readonly prefix?: string | undefined;
   readonly onlyLost?: boolean | undefined;
+  /** The bucket to write to, instead of the one that the keys are from. */
+  readonly into?: string | undefined;
+  /** Set if the keys are from an archive: the time to restore, in milliseconds since the Unix epoch. */
+  readonly at?: number | undefined;
+}
+
+/** A backup or a restore point. No key is in two of its files. */
+export interface RestoreSource {
+  readonly id: string;
+  readonly files: readonly RestoreFile[];
+}
+
+export interface RestoreFile extends Omit<BackupFile, "bytes"> {
+  /** Throws CorruptFileError, before the first line, if the file is missing or has changed. */
+  readonly readLines: () => AsyncIterable<Line>;
 }
 
 interface RestoreOptions extends Scope, ResumeFlags {
   readonly client: DynamoClient;
-  readonly storage: BackupStorage;
-  readonly manifest: Manifest;
-  /** Undefined if the files are not encrypted. */
-  readonly decrypter: Decrypter | undefined;
+  readonly source: RestoreSource;
   readonly members: number;
   /** For `onlyLost`: returns the line to import, or undefined if its partition has lost nothing. */
   readonly select?: ((line: KeyLine) => KeyLine | undefined) | undefined;
@@ -72,7 +82,9 @@ const prefixSelector = (prefix: string): string => `keys that start with ${JSON.
 
 /** Does not depend on the backup, so that a resumed restore can look up which one it was restoring. */
 function checkpointKey(scope: Scope): string {
-  const text = JSON.stringify([listSelectors(scope).toSorted(), modeOf(scope), scope.onlyLost === true]);
+  const { onlyLost = false, into, at } = scope;
+  const origin = into === undefined && at === undefined ? [] : [into, at !== undefined];
+  const text = JSON.stringify([listSelectors(scope).toSorted(), modeOf(scope), onlyLost, ...origin]);
   return createHash("sha256").update(text).digest("hex").slice(0, 16);
 }
 
@@ -97,7 +109,7 @@ export class KeyRestore {
   readonly #options: RestoreOptions;
   readonly #io: CliIo;
   /** Shuffled in a repeatable order, to spread the load, because neighboring files have the same owners. */
-  readonly #files: readonly BackupFile[];
+  readonly #files: readonly RestoreFile[];
   readonly #key: string;
   readonly #done = new Set<number>();
   readonly #running = new Map<number, ImportProgress>();
@@ -107,10 +119,10 @@ export class KeyRestore {
   #hasCheckpoint = false;
 
   constructor(options: RestoreOptions, io: CliIo) {
-    const { manifest } = options;
+    const { source } = options;
     this.#options = options;
     this.#io = io;
-    this.#files = manifest.files.toSorted((a, b) => (a.sha256 < b.sha256 ? -1 : 1));
+    this.#files = source.files.toSorted((a, b) => (a.sha256 < b.sha256 ? -1 : 1));
     this.#unmatched = new Set(listSelectors(options));
     this.#key = checkpointKey(options);
     this.#total = new ImportProgress(this.#files.reduce((sum, file) => sum + file.uncompressedBytes, 0));
@@ -126,9 +138,9 @@ export class KeyRestore {
 
   /** Continues from the result of `readRestoreCheckpoint` if the flags ask for that, and otherwise resets it. */
   async startFrom(checkpoint: RestoreCheckpoint | undefined): Promise<void> {
-    const { manifest, dryRun, resume } = this.#options;
+    const { source, dryRun, resume } = this.#options;
     if (dryRun) return;
-    if (checkpoint?.backup !== manifest.id || !mayResume(this.#options, checkpoint)) {
+    if (checkpoint?.backup !== source.id || !mayResume(this.#options, checkpoint)) {
       if (resume)
         this.#io.err(
           "Starting from the beginning, because no restore with this backup and these options was interrupted.\n",
@@ -206,15 +218,15 @@ export class KeyRestore {
     if (progress.counts.corrupt === 0) this.#done.add(index);
   }
 
-  async *#readLines(file: BackupFile, isCanceled: () => boolean): AsyncGenerator<KeyLine, void, undefined> {
-    const { storage, decrypter, bucket: buckets, only, prefix, select = (line) => line } = this.#options;
+  async *#readLines(file: RestoreFile, isCanceled: () => boolean): AsyncGenerator<KeyLine, void, undefined> {
+    const { bucket: buckets, only, prefix, into, select = (line) => line } = this.#options;
     // Each line starts with its bucket (client/entry.ts), so those of other buckets need not be parsed.
     const starts = buckets?.map((name) => ({
       name,
       start: Buffer.from(`{"bucket":"${pathSegment(name, "bucket")}",`),
     }));
     const keys = new Set(only);
-    for await (const raw of readFileLines(storage, file, decrypter)) {
+    for await (const raw of file.readLines()) {
       if (isCanceled()) throw new Error("another file has failed");
       const bucket = starts?.find(({ start }) => start.equals(raw.bytes.subarray(0, start.length)));
       if (bucket !== undefined) this.#unmatched.delete(bucketSelector(bucket.name));
@@ -228,17 +240,17 @@ export class KeyRestore {
         if (typeof line.key !== "string" || !keys.has(line.key)) continue;
         this.#unmatched.delete(keySelector(line.key));
       }
-      yield line;
+      yield into === undefined ? line : { ...line, bucket: into };
     }
   }
 
   async #saveCheckpoint(attempt?: Attempt): Promise<void> {
-    const { client, job, manifest } = this.#options;
+    const { client, job, source } = this.#options;
     const snapshot = (): RestoreCheckpoint => {
       const next = this.#files.findLastIndex((_, i) => this.#done.has(i)) + 1;
       const unfinished = [...this.#files.keys()].filter((i) => i < next && !this.#done.has(i));
       return {
-        backup: manifest.id,
+        backup: source.id,
         job,
         next,
         unfinished,
@@ -262,14 +274,15 @@ export class KeyRestore {
   #assertAllMatched(): void {
     // The keys may be in the corrupt files.
     if (this.#unmatched.size === 0 || this.#total.counts.corrupt > 0) return;
-    const { manifest, dryRun } = this.#options;
+    const { source, dryRun, at } = this.#options;
+    const [noun, command] = at === undefined ? ["backup", "list"] : ["restore point", "points"];
     const others =
       this.#total.keys === 0 || dryRun
         ? ""
         : ` Of the other keys, ${this.#total.counts.stored} were restored.`;
     const message =
-      `${manifest.id} has no ${[...this.#unmatched].join(" and no ")}; check the name. If this backup is from ` +
-      "after the loss, choose an earlier one (`dynamokv backup list`).";
+      `${source.id} has no ${[...this.#unmatched].join(" and no ")}; check the name. If this ${noun} is from ` +
+      `after the loss, choose an earlier one (\`dynamokv backup ${command}\`).`;
     throw new DynamoError(message + others, { code: "invalid_argument" });
   }
 }

@@ -1,9 +1,9 @@
-import type { Command } from "commander";
-import { DynamoError } from "../../client/errors.ts";
-import { type Decrypter, ensurePrivateKey, readPrivateKey } from "../backup/crypto.ts";
-import type { Manifest } from "../backup/manifest.ts";
-import { globalOptions } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode, parseFileName } from "../io.ts";
+import { type Command, Option } from "commander";
+import { ensurePrivateKey } from "../backup/crypto.ts";
+import { BackupSigner } from "../backup/signature.ts";
+import { globalOptions, type GlobalOptions, hasClusterSecret } from "../global-options.ts";
+import { type CliIo, EXIT, type ExitCode, parseFileName, UsageError } from "../io.ts";
+import { readSecretKeys } from "../secrets.ts";
 
 /** `dynamokv backup key`: creates the key pair for encrypted backups. */
 export function addBackupKeyCommand(backup: Command, io: CliIo, exit: (code: ExitCode) => void): void {
@@ -26,21 +26,41 @@ the backups cannot be read.`,
     });
 }
 
+/** The keys with which a backup or an archive is written. */
+export interface KeyFlags {
+  readonly encryptTo?: readonly string[];
+  readonly signingKey?: string;
+  readonly withoutSecret: boolean;
+}
+
+/** @param withoutSecret the description of that option */
+export function addKeyOptions(command: Command, withoutSecret: string): Command {
+  return command
+    .option("--encrypt-to <key...>", "encrypt for these public keys (see `dynamokv backup key`)")
+    .addOption(
+      new Option(
+        "--signing-key <file>",
+        "sign with this key instead of the cluster secret (see `dynamokv secret new`)",
+      ).conflicts("withoutSecret"),
+    )
+    .option("--without-secret", withoutSecret, false);
+}
+
 /**
- * Resolves with undefined if no key file was given. Rejects with DynamoError invalid_argument if the key does not
- * match, or if the backup is not encrypted although the user expects it.
+ * One for each key in the file, the current one first. With --without-secret, the only signer is undefined.
+ *
+ * @param purpose what needs the secret, for the UsageError if there is none
  */
-export async function decrypterFor(
-  { id, encryptedTo, encryption }: Manifest,
-  keyFile: string | undefined,
-): Promise<Decrypter | undefined> {
-  if (keyFile === undefined) return undefined;
-  if (encryptedTo === undefined)
-    throw new DynamoError(`backup ${id} is not encrypted; if you expect that, omit --key`, {
-      code: "invalid_argument",
-    });
-  const { decrypter, publicKey } = await readPrivateKey(keyFile, encryption);
-  if (encryptedTo.includes(publicKey)) return decrypter;
-  const message = `wrong key: the backup was encrypted for ${encryptedTo.join(" or ")}, but this private key belongs to ${publicKey}`;
-  throw new DynamoError(message, { code: "invalid_argument" });
+export function readSigners(
+  options: GlobalOptions & KeyFlags,
+  purpose: string,
+): (BackupSigner | undefined)[] {
+  const { withoutSecret, signingKey, secretFile } = options;
+  if (withoutSecret) return [undefined];
+  if (signingKey === undefined && !hasClusterSecret(options))
+    throw new UsageError(
+      `${purpose} requires the cluster secret; pass --secret-file, or --signing-key as an administrator, or ` +
+        "--without-secret to go without",
+    );
+  return readSecretKeys(signingKey ?? secretFile).map((key) => new BackupSigner(key));
 }

@@ -1,7 +1,7 @@
 import type { Command } from "commander";
 import { formatBytes } from "../../common/format.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
-import type { Decrypter } from "../backup/crypto.ts";
+import { type Decrypter, decrypterFor } from "../backup/crypto.ts";
 import type { Manifest } from "../backup/manifest.ts";
 import { openStorage } from "../backup/open.ts";
 import { verifyBackup } from "../backup/read.ts";
@@ -9,7 +9,6 @@ import type { BackupStorage } from "../backup/storage.ts";
 import { globalOptions } from "../global-options.ts";
 import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { ScanProgress } from "../progress.ts";
-import { decrypterFor } from "./backup-key.ts";
 
 /** `dynamokv backup verify`: reads a backup and checks it against its manifest. */
 export function addBackupVerifyCommand(backup: Command, io: CliIo, exit: (code: ExitCode) => void): void {

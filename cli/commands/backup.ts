@@ -1,4 +1,4 @@
-import { type Command, Option } from "commander";
+import type { Command } from "commander";
 import { callAnyMember } from "../../client/admin.ts";
 import { formatBytes } from "../../common/format.ts";
 import { createBackup } from "../backup/backup.ts";
@@ -13,33 +13,31 @@ import {
 import { openStorage } from "../backup/open.ts";
 import { addResumeOptions, type ResumeFlags } from "../backup/resume.ts";
 import { pruneBackups } from "../backup/retention.ts";
-import { BackupSigner } from "../backup/signature.ts";
+import type { BackupSigner } from "../backup/signature.ts";
 import type { BackupStorage } from "../backup/storage.ts";
 import {
   globalOptions,
   type GlobalOptions,
-  hasClusterSecret,
   openAdmins,
   openClient,
   parseCount,
   readAdminToken,
 } from "../global-options.ts";
-import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
+import { type CliIo, EXIT, type ExitCode } from "../io.ts";
 import { formatTable } from "../output.ts";
 import { awaitCluster, withRetries } from "../retry.ts";
 import { fetchVerifiedRing } from "../ring.ts";
-import { readSecretKeys } from "../secrets.ts";
-import { addBackupKeyCommand } from "./backup-key.ts";
+import { addBackupArchiveCommand, addBackupPointsCommand } from "./backup-archive.ts";
+import { addBackupKeyCommand, addKeyOptions, type KeyFlags, readSigners } from "./backup-key.ts";
 import { addBackupVerifyCommand } from "./backup-verify.ts";
 import { SCAN_COST_HELP } from "./list.ts";
 
-interface CreateOptions extends ResumeFlags {
+interface CreateOptions extends ResumeFlags, KeyFlags {
   readonly to: string;
   readonly keep?: number;
-  readonly encryptTo?: readonly string[];
-  readonly signingKey?: string;
-  readonly withoutSecret: boolean;
 }
+
+type CreateJob = GlobalOptions & CreateOptions & { readonly signers: readonly (BackupSigner | undefined)[] };
 
 /** `dynamokv backup`: backs up an entire cluster to a directory or an S3 bucket. */
 export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
@@ -52,24 +50,12 @@ export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitC
       "--keep <n>",
       "afterward, delete this cluster's backups except the newest n complete ones, and the last of each of n days",
       (text) => parseCount(text, { min: 1, max: 10_000 }),
-    )
-    .option("--encrypt-to <key...>", "encrypt the backup for these public keys (see `dynamokv backup key`)")
-    .addOption(
-      new Option(
-        "--signing-key <file>",
-        "sign with this key instead of the cluster secret (see `dynamokv secret new`)",
-      ).conflicts("withoutSecret"),
-    )
-    .option("--without-secret", "do not sign the backup or include users", false);
-  addResumeOptions(createCommand, "backup")
+    );
+  addResumeOptions(addKeyOptions(createCommand, "do not sign the backup or include users"), "backup")
     .addHelpText("after", createHelp)
     .action(async (flags: CreateOptions, command: Command) => {
-      const options = { ...globalOptions(command), ...flags };
-      if (!flags.withoutSecret && flags.signingKey === undefined && !hasClusterSecret(options))
-        throw new UsageError(
-          "signing the backup and including the users requires the cluster secret; pass --secret-file, " +
-            "or --signing-key as an administrator, or --without-secret to do neither",
-        );
+      const given = { ...globalOptions(command), ...flags };
+      const options = { ...given, signers: readSigners(given, "signing the backup and including the users") };
       const storage = await openStorage(flags.to);
       try {
         const manifest = await create(storage, options, io);
@@ -92,6 +78,8 @@ export function addBackupCommand(program: Command, io: CliIo, exit: (code: ExitC
     });
   addBackupListCommand(backup, io, exit);
   addBackupVerifyCommand(backup, io, exit);
+  addBackupArchiveCommand(backup, io, exit);
+  addBackupPointsCommand(backup, io, exit);
   addBackupKeyCommand(backup, io, exit);
 }
 
@@ -120,12 +108,8 @@ function addBackupListCommand(backup: Command, io: CliIo, exit: (code: ExitCode)
   });
 }
 
-async function create(
-  storage: BackupStorage,
-  options: GlobalOptions & CreateOptions,
-  io: CliIo,
-): Promise<Manifest> {
-  const [signer] = signers(options);
+async function create(storage: BackupStorage, options: CreateJob, io: CliIo): Promise<Manifest> {
+  const [signer] = options.signers;
   const client = openClient(options, { retries: 0 });
   const admins = await openAdmins(options, signer && (await readAdminToken(options)));
   try {
@@ -137,7 +121,7 @@ async function create(
         fetchCluster: () => withRetries(() => callAnyMember(admins, (admin) => admin.cluster())),
         ring,
         access: access?.rules,
-        signers: signers(options),
+        signers: options.signers,
         storage,
         encryptTo: options.encryptTo ?? [],
         prunes: options.keep !== undefined,
@@ -152,28 +136,17 @@ async function create(
   }
 }
 
-/** One for each key in the file, the current one first. A backup without a signature has the signer undefined. */
-function signers({
-  withoutSecret,
-  signingKey,
-  secretFile,
-}: GlobalOptions & CreateOptions): (BackupSigner | undefined)[] {
-  return withoutSecret
-    ? [undefined]
-    : readSecretKeys(signingKey ?? secretFile).map((key) => new BackupSigner(key));
-}
-
 /** Applies --keep. Returns the error if that fails, or else a note on the backups that it deliberately left. */
 async function prune(
   storage: BackupStorage,
   { clusterId, id, completedAt }: Manifest,
-  options: GlobalOptions & CreateOptions,
+  options: CreateJob,
 ): Promise<{ pruneError?: string; retained?: string }> {
   const { keep } = options;
   if (keep === undefined) return {};
   try {
     const trust = {
-      signers: signers(options).map((signer) => signer?.publicKey),
+      signers: options.signers.map((signer) => signer?.publicKey),
       nowMs: Date.parse(completedAt),
     };
     const { untrusted, larger } = await pruneBackups(storage, { clusterId, keep, createdId: id }, trust);

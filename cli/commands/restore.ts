@@ -1,17 +1,22 @@
 import { existsSync } from "node:fs";
 import { type Command, InvalidArgumentError, Option } from "commander";
+import type { AdminClient } from "../../client/admin.ts";
 import type { DynamoClient } from "../../client/client.ts";
 import { DynamoError } from "../../client/errors.ts";
 import { partitionOf, positionOf } from "../../client/router.ts";
 import type { AdminRing, DataLoss } from "../../common/api/admin.ts";
+import { bucketKind } from "../../common/api/http.ts";
+import { openPoint } from "../backup/archive/point.ts";
 import { addTrustOptions, chooseBackup, type TrustFlags, trustedSigners } from "../backup/choose.ts";
-import type { Gap, Manifest } from "../backup/manifest.ts";
-import { readAccess } from "../backup/read.ts";
+import { requireDecrypter } from "../backup/crypto.ts";
+import type { Gap, Trust } from "../backup/manifest.ts";
+import { readAccess, readFileLines } from "../backup/read.ts";
 import { openStorage } from "../backup/open.ts";
 import { RestoreRecord } from "../backup/restore-once.ts";
 import { restoreBucketSettings, restoreUsers } from "../backup/restore-settings.ts";
-import { KeyRestore, readRestoreCheckpoint, type Scope } from "../backup/restore.ts";
+import { KeyRestore, readRestoreCheckpoint, type RestoreSource, type Scope } from "../backup/restore.ts";
 import { addResumeOptions, mayResume, type ResumeFlags } from "../backup/resume.ts";
+import type { BackupStorage } from "../backup/storage.ts";
 import { initialCursors, scanSegments } from "../export/export.ts";
 import { ImportProgress } from "../export/import.ts";
 import type { KeyLine } from "../export/lines.ts";
@@ -28,7 +33,6 @@ import { type CliIo, EXIT, type ExitCode, UsageError } from "../io.ts";
 import { parsePrefix } from "../names.ts";
 import { awaitCluster, withRetries } from "../retry.ts";
 import { fetchVerifiedRing } from "../ring.ts";
-import { decrypterFor } from "./backup-key.ts";
 
 interface RestoreOptions extends TrustFlags, ResumeFlags, Scope {
   readonly from: string;
@@ -36,6 +40,7 @@ interface RestoreOptions extends TrustFlags, ResumeFlags, Scope {
   /** In milliseconds since the Unix epoch. */
   readonly before?: number;
   readonly bucket?: readonly string[];
+  readonly sourceCluster?: string;
   readonly key?: string;
   readonly once?: string;
   readonly clusterId?: string;
@@ -47,7 +52,7 @@ interface RestoreOptions extends TrustFlags, ResumeFlags, Scope {
 export function addRestoreCommand(program: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   const restore = program
     .command("restore")
-    .description("restore keys, bucket settings and users from a backup")
+    .description("restore from a backup, or a bucket to a point in time")
     .requiredOption("--from <location>", "a directory or s3://BUCKET/PREFIX")
     .option(
       "--backup <id>",
@@ -58,7 +63,18 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         .argParser(parseTime)
         .conflicts("backup"),
     )
+    .addOption(
+      new Option("--at <time>", "with --bucket: use the archive's last restore point by this time")
+        .argParser(parseInstant)
+        .conflicts(["backup", "before", "onlyLost", "users"]),
+    )
+    .option("--source-cluster <id>", "with --at: use the archive of this cluster (default: the target's)")
     .option("--bucket <bucket>", "restore only this bucket; may be repeated", collect)
+    .addOption(
+      new Option("--into <bucket>", "with --bucket: write the keys to this bucket instead").conflicts(
+        "onlyLost",
+      ),
+    )
     .option("--only <key...>", "with --bucket: restore only these keys and their items")
     .addOption(
       new Option("--prefix <text>", "with --bucket: restore only keys with this prefix, and their items")
@@ -92,13 +108,7 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         throw new UsageError(
           `unexpected argument "${command.args[0]}"; put --only before keys, and --bucket before each bucket`,
         );
-      const selectsKeys = (flags.only ?? flags.prefix) !== undefined;
-      if (selectsKeys && flags.bucket?.length !== 1)
-        throw new UsageError("--only and --prefix need exactly one --bucket");
-      if (flags.key !== undefined && !existsSync(flags.key))
-        throw new UsageError(
-          `--key names a private key file, and ${flags.key} does not exist. To restore a single key, pass --only`,
-        );
+      checkFlags(flags);
       const hasCredentials = options.user !== undefined || hasClusterSecret(options);
       const storage = await openStorage(flags.from);
       const client = openClient(options);
@@ -136,58 +146,30 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         const startedAt = await withRetries(() => client.time());
         const trust = { signers: trustedSigners(options), nowMs: startedAt.getTime() };
         const checkpoint = await readRestoreCheckpoint(client, flags);
-        let { backup } = flags;
-        // Resume with the same backup, because the latest one may by now be a backup of the partly restored cluster.
-        if ((backup ?? flags.before) === undefined && checkpoint && mayResume(flags, checkpoint)) {
-          backup = checkpoint.backup;
-          io.err(`The restore of ${backup} was interrupted. To restore another backup, pass --backup.\n`);
-        }
-        const lostKeys = loss === undefined || backup !== undefined ? 0 : await countLostKeys(client, ring);
-        const lacksAll = ({ unreadable, partitions }: Gap): boolean =>
-          unreadable >= lostKeys && (partitions > 0 || lostPartitions.length === 0);
-        const criteria = {
-          trust,
-          backup,
-          beforeMs:
-            flags.before ??
-            (backup === undefined && lostPartitions.length > 0 ? loss?.declaredMs : undefined),
-          skipsGap: loss && lacksAll,
-          clusterId: ring.clusterId,
-        };
-        const manifest = await chooseBackup(storage, criteria, io);
-        const decrypter = await decrypterFor(manifest, flags.key);
-        if (manifest.encryptedTo !== undefined && decrypter === undefined) throw missingKeyError(manifest);
-        const run = { backup: manifest.id, job: flags.job };
+        const context = { flags, storage, client, admins, hasCredentials, ring, loss, trust };
+        const chosen = await (flags.at === undefined
+          ? openBackup(
+              context,
+              checkpoint && mayResume(flags, checkpoint) ? checkpoint.backup : undefined,
+              io,
+            )
+          : openArchive(context, flags.at, io));
+        const run = { backup: chosen.id, job: flags.job };
         // Record the start only with --replace or --missing. In the default mode, an unfinished restore is safe to repeat.
         if ((flags.replace || flags.missing) && !flags.dryRun) await record?.write(run);
-        // Bringing back some keys must not also bring back a TTL or a quota that was removed on purpose.
-        const target = {
-          ...flags,
-          admins,
-          hasCredentials,
-          bucketSettings: flags.bucketSettings && !selectsKeys && loss === undefined,
-        };
-        const users = await restoreUsers(await readAccess(manifest, decrypter), target, io);
-        const { restoreQuotas, ...buckets } = await restoreBucketSettings(
-          manifest.buckets,
-          ring.buckets,
-          target,
-          io,
-        );
+        const { restoreQuotas, ...settings } = await chosen.restoreSettings();
         const source = new KeyRestore(
           {
             ...flags,
             client,
-            storage,
-            manifest,
-            decrypter,
+            source: chosen,
             members: ring.members.length,
             select: loss && selectLost(loss, ring),
           },
           io,
         );
         await source.startFrom(checkpoint);
-        const summary = { backup: manifest.id, complete: manifest.complete, ...users, ...buckets };
+        const summary = { backup: chosen.id, point: chosen.point, complete: chosen.complete, ...settings };
         const job = { client, admins, startedAt, source, summary };
         const code = await runImport({ ...job, verb: "restore" }, options, io);
         await restoreQuotas();
@@ -199,13 +181,107 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
             `Up to ${stillLost} keys or items are still lost. Restore from another backup with --backup, write them ` +
               "again, or give them up with `dynamokv acknowledge-loss`.\n",
           );
-        exit(code === EXIT.ok && (!manifest.complete || stillLost > 0) ? EXIT.incomplete : code);
+        exit(code === EXIT.ok && (!chosen.complete || stillLost > 0) ? EXIT.incomplete : code);
       } finally {
         client.close();
         for (const admin of admins) admin.close();
         storage.close();
       }
     });
+}
+
+function checkFlags({ bucket = [], only, prefix, into, at, sourceCluster, key }: RestoreOptions): void {
+  if ((only ?? prefix) !== undefined && bucket.length !== 1)
+    throw new UsageError("--only and --prefix need exactly one --bucket");
+  if ((at ?? into) !== undefined && bucket.length !== 1)
+    throw new UsageError("--at and --into need exactly one --bucket");
+  if (into !== undefined && (into === "" || bucketKind(into) !== bucketKind(bucket[0]!)))
+    throw new UsageError(
+      `--into must name a bucket of the same kind as ${bucket[0]}: both end in .lww, both in .doc, or neither does`,
+    );
+  if (sourceCluster !== undefined && at === undefined) throw new UsageError("--source-cluster needs --at");
+  if (key !== undefined && !existsSync(key))
+    throw new UsageError(
+      `--key names a private key file, and ${key} does not exist. To restore a single key, pass --only`,
+    );
+}
+
+interface Context {
+  readonly flags: RestoreOptions;
+  readonly storage: BackupStorage;
+  readonly client: DynamoClient;
+  readonly admins: readonly AdminClient[];
+  readonly hasCredentials: boolean;
+  readonly ring: AdminRing;
+  /** Only with --only-lost. */
+  readonly loss: DataLoss | undefined;
+  readonly trust: Trust;
+}
+
+interface Chosen extends RestoreSource {
+  readonly complete: boolean;
+  /** The time of a restore point, in ISO 8601. */
+  readonly point?: string;
+  /** Restores what is not a key. The other fields of the result are counts for the JSON output. */
+  readonly restoreSettings: () => Promise<{ restoreQuotas: () => Promise<void> }>;
+}
+
+/** @param interrupted the ID of the backup whose restore is being resumed */
+async function openBackup(
+  { flags, storage, client, admins, hasCredentials, ring, loss, trust }: Context,
+  interrupted: string | undefined,
+  io: CliIo,
+): Promise<Chosen> {
+  let { backup } = flags;
+  // Resume with the same backup, because the latest one may by now be a backup of the partly restored cluster.
+  if ((backup ?? flags.before) === undefined && interrupted !== undefined) {
+    backup = interrupted;
+    io.err(`The restore of ${backup} was interrupted. To restore another backup, pass --backup.\n`);
+  }
+  const { lostPartitions = [] } = loss ?? {};
+  const lostKeys = loss === undefined || backup !== undefined ? 0 : await countLostKeys(client, ring);
+  const lacksAll = ({ unreadable, partitions }: Gap): boolean =>
+    unreadable >= lostKeys && (partitions > 0 || lostPartitions.length === 0);
+  const criteria = {
+    trust,
+    backup,
+    beforeMs:
+      flags.before ?? (backup === undefined && lostPartitions.length > 0 ? loss?.declaredMs : undefined),
+    skipsGap: loss && lacksAll,
+    clusterId: ring.clusterId,
+  };
+  const manifest = await chooseBackup(storage, criteria, io);
+  const decrypter = await requireDecrypter(manifest, flags.key);
+  // Bringing back some keys must not also bring back a TTL or a quota that was removed on purpose.
+  const isPartial = (flags.only ?? flags.prefix ?? flags.into ?? loss) !== undefined;
+  const target = { ...flags, admins, hasCredentials, bucketSettings: flags.bucketSettings && !isPartial };
+  return {
+    id: manifest.id,
+    complete: manifest.complete,
+    files: manifest.files.map((file) => ({
+      ...file,
+      readLines: () => readFileLines(storage, file, decrypter),
+    })),
+    restoreSettings: async () => ({
+      ...(await restoreUsers(await readAccess(manifest, decrypter), target, io)),
+      ...(await restoreBucketSettings(manifest.buckets, ring.buckets, target, io)),
+    }),
+  };
+}
+
+/** An archive has only keys. Its counts are there so that every restore prints the same fields. */
+async function openArchive(
+  { flags, storage, ring, trust }: Context,
+  atMs: number,
+  io: CliIo,
+): Promise<Chosen> {
+  const name = { clusterId: flags.sourceCluster ?? ring.clusterId, bucket: flags.bucket![0]! };
+  const point = await openPoint(storage, { ...name, atMs, signers: trust.signers, key: flags.key }, io);
+  const counts = { usersRestored: 0, usersSkipped: 0, bucketsConfigured: 0, bucketsDiffering: 0 };
+  return {
+    ...point,
+    restoreSettings: () => Promise.resolve({ ...counts, restoreQuotas: () => Promise.resolve() }),
+  };
 }
 
 /** Scans the segments that contain damaged partitions for keys without an intact copy. */
@@ -243,9 +319,13 @@ function parseTime(text: string): number {
   throw new InvalidArgumentError("Expected a UTC time, such as 2030-01-31T10:00:00Z.");
 }
 
-function missingKeyError({ id, encryptedTo }: Manifest): DynamoError {
-  const message = `${id} is encrypted; pass the private key for ${encryptedTo!.join(" or ")} with --key`;
-  return new DynamoError(message, { code: "invalid_argument" });
+/** Unlike `parseTime`, this does not round up, because the rest of that second may hold the mistake. */
+function parseInstant(text: string): number {
+  try {
+    return Temporal.Instant.from(text).epochMilliseconds;
+  } catch {
+    throw new InvalidArgumentError("Expected a time with Z or an offset, such as 2030-01-31T10:00:00Z.");
+  }
 }
 
 const restoreHelp = `${MODE_HELP}
@@ -257,7 +337,12 @@ half the size of another, you must choose one with --backup. Restoring an incomp
 
 The cluster stays online and can have any number of nodes. Values keep their expiry times and maximum ages. Buckets
 without settings get those of the backup, and its quotas once the keys are written; other buckets keep theirs. With
---only, --prefix or --only-lost, no settings change.
+--only, --prefix, --only-lost, --into or --at, no settings change.
+
+--at restores one bucket from the archive that \`dynamokv backup archive\` keeps. It uses the last restore point that had
+ended by that time, so it contains no later write, and keys that were deleted before that point stay deleted. It checks
+every file of the point first, and writes nothing if one is missing or altered, or if the time is outside the archive
+or in one of its gaps (see \`dynamokv backup points\`). A restore never deletes, so keys that were created later stay.
 
 After \`dynamokv ring forget\`, --only-lost takes the latest backup from before that, and leaves the other partitions
 alone. In the lost ones, it cannot tell a lost key from one that was deleted after the backup, and restores both.
@@ -270,4 +355,6 @@ done; without it, it checks every key.
 Examples:
   dynamokv restore --from s3://backups/dynamokv --signed-by MCowBQYDK2VwAyEA... --users
   dynamokv restore --from backups --bucket carts --missing --dry-run
-  dynamokv restore --from backups --bucket carts --only alice --replace`;
+  dynamokv restore --from backups --bucket carts --only alice --replace
+  dynamokv restore --from backups --bucket orders --at 2030-01-31T10:00:00Z --into orders-before
+  dynamokv restore --from backups --bucket orders --at 2030-01-31T10:00:00Z --missing`;

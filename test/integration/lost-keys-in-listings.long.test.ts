@@ -82,6 +82,14 @@ describe("cluster: listings, backups and restores while keys have no intact copy
     });
   });
 
+  it("archives the other keys, and restores them with exit code 7", async () => {
+    const { buckets } = await json(7, "backup", "archive", "--to", backups, "--once");
+    expect(buckets[0]).to.include({ bucket: "carts", unreadable: 1, problem: null });
+    const point = ["--bucket", "carts", "--at", buckets[0].newestPoint];
+    const restored = await json(7, "restore", "--from", backups, ...point, "--into", "copy", "--dry-run");
+    expect(restored).to.include({ complete: false, stored: 1 });
+  });
+
   it("lists, exports, counts and clears the other keys, and exits with 7", async () => {
     expect(await json(7, "list", "carts")).to.deep.equal({ keys: ["kept"] });
     expect(await json(7, "export", path.join(harness.directory, "export"))).to.include({

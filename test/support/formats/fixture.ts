@@ -19,7 +19,8 @@ export const FIXTURES = path.join(import.meta.dirname, "../../fixtures");
  *
  * Commit 8f7b6675 recorded `schema-5`, and 8c75cd7e `schema-6`. 2d22a09a had other records under the same number, and
  * recorded `schema-6b`. A directory `protocol-N` has only the
- * descriptions of the peer messages.
+ * descriptions of the peer messages. `archive-1` is a backup location with the archives of three buckets, and its
+ * `contents.json` has what a scan returned at each restore point.
  */
 export const FORMATS = path.join(FIXTURES, "formats");
 export const DESCRIPTIONS = "descriptions.json";
