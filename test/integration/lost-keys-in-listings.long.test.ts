@@ -84,7 +84,8 @@ describe("cluster: listings, backups and restores while keys have no intact copy
 
   it("archives the other keys, and restores them with exit code 7", async () => {
     const { buckets } = await json(7, "backup", "archive", "--to", backups, "--once");
-    expect(buckets[0]).to.include({ bucket: "carts", unreadable: 1, problem: null });
+    // The bucket of a lost key is unknown, so the first pass counts them all.
+    expect(buckets[0]).to.include({ bucket: "carts", unreadable: LOST, problem: null });
     const point = ["--bucket", "carts", "--at", buckets[0].newestPoint];
     const restored = await json(7, "restore", "--from", backups, ...point, "--into", "copy", "--dry-run");
     expect(restored).to.include({ complete: false, stored: 1 });
