@@ -10,7 +10,7 @@ import { simulate } from "../test/simulator/simulation.ts";
 import { THIS_CHECKOUT } from "../test/support/real/recorded-cluster.ts";
 import { recordCalls } from "../test/support/virtual/peer-messages.ts";
 import { addChecksums, recordedChecksums } from "../test/support/formats/checksums.ts";
-import { readLogGroups, readRecords } from "../test/support/formats/coverage.ts";
+import { readRecords } from "../test/support/formats/coverage.ts";
 import { describeFormat } from "../test/support/formats/description.ts";
 import { DESCRIPTIONS, FIXTURES, FORMATS } from "../test/support/formats/fixture.ts";
 import {
@@ -35,7 +35,7 @@ const command = new Command("make fixtures")
 const options = command.parse().opts<{ checkout?: string; name?: string }>();
 
 if (options.checkout === undefined) {
-  const samplesOf = (fixture: string): Samples => storedSamples(readRecords(fixture), readLogGroups(fixture));
+  const samplesOf = (fixture: string): Samples => storedSamples(readRecords(fixture));
   const schema = await recordOnce(`schema-${SCHEMA_VERSION}`, async (fixture) => {
     await recordData(fixture, THIS_CHECKOUT, SCHEMA_VERSION);
     writeDescriptions(fixture, storedFormats(), samplesOf(fixture));

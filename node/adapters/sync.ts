@@ -31,7 +31,7 @@ export function abortAfterFailedSync(path: string, cause: unknown): never {
     ...(getEnvironmentData(LOG_FIELDS) as object | undefined),
     action:
       "check the kernel log, and the free space of the storage behind the volume; then start the node again, " +
-      "and keep its -wal and -log files, which may have the only copy of acknowledged writes",
+      "and keep its -wal files, which may have the only copy of acknowledged writes",
   });
   try {
     writeSync(STDOUT, `${line}\n`);

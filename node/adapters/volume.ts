@@ -336,8 +336,8 @@ const SALVAGE_POLL_MS = 1_000;
 const SALVAGE_RETRY_MS = 3_600_000;
 /** Enough for the shared-memory files and the first commits of both databases. */
 const MIN_STARTUP_BYTES = 1024 * 1024;
-/** The commit log, and the -wal and -shm files of both databases. */
-const MIN_STARTUP_INODES = 5;
+/** The -wal and -shm files of both databases. */
+const MIN_STARTUP_INODES = 4;
 
 /** The database must be closed. */
 function requireReadable(path: string): void {
@@ -358,7 +358,7 @@ function logCorrupt({ message }: Error, log: Log): void {
 function onlyReplicaError(problem: string): Error {
   return new Error(
     `${problem}. This node knows of no other replica of its data, so it does not start without the file. ` +
-      "Restore the data directory from a snapshot. Or move data.db, its -wal, -shm and -log files and ring.json " +
+      "Restore the data directory from a snapshot. Or move data.db, its -wal and -shm files and ring.json " +
       "away to start empty, and then restore a backup.",
   );
 }

@@ -42,7 +42,7 @@ export const MIGRATIONS: readonly Migration[] = [
       id INTEGER PRIMARY KEY, key BLOB NOT NULL UNIQUE, block BLOB NOT NULL
     ) STRICT`,
   },
-  // Schema 9 adds the commit log, which an earlier version would ignore.
+  // Schema 9 may come with a commit log (commit-log.ts), which an earlier version would ignore.
   { from: 8, sql: "" },
 ];
 

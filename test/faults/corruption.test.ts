@@ -77,7 +77,6 @@ const FILES = [
   "access.json",
   "ack-log.json",
   "ballast",
-  "data.db-log",
   "lock.db",
   "node.json",
   "ring-copy.json",

@@ -1,8 +1,5 @@
 import "./harness/default-timeouts.ts";
 import { randomInt } from "node:crypto";
-import path from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
-import Sqlite from "better-sqlite3";
 import { expect } from "chai";
 import type { History } from "../support/load/history.ts";
 import { terminateNodes } from "../support/real/node-signals.ts";
@@ -60,30 +57,6 @@ function powerLoss(this: Mocha.Suite): void {
       expect(violations).to.deep.equal([]);
     });
   }
-
-  for (const [title, ignoredSuffix, expected] of [
-    ["keeps a put that only the commit logs have", "", 200],
-    ["negative control: loses that put if the disk ignores syncs of the commit log", "-log", 404],
-  ] as const)
-    it(title, async () => {
-      expectCode(await harness.local("down"), 0);
-      const env = disks.environment({ ignoredSuffix });
-      expectCode(await harness.upWith(env, "--nodes", "3"), 0);
-      const url = (key: string): string =>
-        `http://${nodes[0]!.client}/v1/kv/carts/${key}${ignoredSuffix}?w=3`;
-      await fetch(url("first"), { method: "PUT", body: "v" });
-      // While the test holds their locks, the databases cannot apply the logs.
-      const locks = nodes.map(({ dataDir }) => new Sqlite(path.join(dataDir, "data.db"), { timeout: 3_000 }));
-      await sleep(200);
-      for (const lock of locks) lock.exec("BEGIN IMMEDIATE");
-      const { ok } = await fetch(url("logged"), { method: "PUT", body: "v" });
-      await terminateNodes(nodes, "SIGKILL");
-      for (const lock of locks) lock.close();
-      expect(ok).to.equal(true);
-      disks.dropUnsynced();
-      expectCode(await harness.upWith(env), 0);
-      expect((await fetch(url("logged").replace("w=3", "r=1"))).status).to.equal(expected);
-    });
 
   it("negative control: loses acknowledged writes if the disk ignores fsyncs of the WAL", async () => {
     expectCode(await harness.local("down"), 0);

@@ -52,18 +52,13 @@ describe("a node whose disk fails", function () {
       .flatMap(({ event, message }) => (event === name ? message : []));
   }
 
-  /** Puts new keys from eight clients, and records those that are acknowledged. Only `put` uses the commit log. */
-  async function putKeys(
-    prefix: string,
-    count: number,
-    bytes: number,
-    method: "put" | "putBlind" = "putBlind",
-  ): Promise<void> {
+  /** Puts new keys from eight clients, and records those that are acknowledged. */
+  async function putKeys(prefix: string, count: number, bytes: number): Promise<void> {
     let next = 0;
     const run = async (): Promise<void> => {
       while (next < count) {
         const [key, value] = [`${prefix}-${next++}`, randomBytes(bytes / 2).toString("hex")];
-        await node.client[method]("carts", key, value).then(
+        await node.client.putBlind("carts", key, value).then(
           () => acknowledged.set(key, value),
           () => undefined,
         );
@@ -130,41 +125,37 @@ describe("a node whose disk fails", function () {
     expect(logged("sync_failed").join()).to.include(inDataDir("data.db"));
   });
 
-  for (const [file, method, bytes] of [
-    ["data.db-wal", "putBlind", 900 * KIB],
-    ["data.db-log", "put", 32 * KIB],
-  ] as const)
-    it(`loses no put after a restart that finds a failed commit of ${file} in the page cache`, async () => {
-      /** Returns how many of 20 puts are acknowledged before one fails. */
-      const putInTurn = async (prefix: string): Promise<number> => {
-        const before = acknowledged.size;
-        for (let i = 0; i < 20 && acknowledged.size === before + i; i++)
-          await putKeys(`${prefix}-${i}`, 1, bytes, method);
-        return acknowledged.size - before;
-      };
-      disk = new ThinDisk(node.dataDir);
-      await start();
-      await putKeys("early", 8, KIB, method);
-      // After the checkpoint of an idle node, the first sync to fail is that of the next commit.
-      await sleep(1_000);
-      disk.exhaustPool();
-      expect(await putInTurn("failing"), "puts before the first failure").to.be.below(20);
-      expect(logged("sync_failed").join()).to.include(inDataDir(method === "put" ? file : "data.db"));
-      await node.terminate("SIGKILL");
-      // A supervisor restarts the node before anyone has repaired the disk. Whether that works depends on the kernel.
-      await start().catch(() => undefined);
-      await node.terminate("SIGKILL");
-      disk.growPool();
+  it("loses no put after a restart that finds a failed commit in the page cache", async () => {
+    /** Returns how many of 20 puts are acknowledged before one fails. */
+    const putInTurn = async (prefix: string): Promise<number> => {
+      const before = acknowledged.size;
+      for (let i = 0; i < 20 && acknowledged.size === before + i; i++)
+        await putKeys(`${prefix}-${i}`, 1, 900 * KIB);
+      return acknowledged.size - before;
+    };
+    disk = new ThinDisk(node.dataDir);
+    await start();
+    await putKeys("early", 8, KIB);
+    // After the checkpoint of an idle node, the first sync to fail is that of the next commit.
+    await sleep(1_000);
+    disk.exhaustPool();
+    expect(await putInTurn("failing"), "puts before the first failure").to.be.below(20);
+    expect(logged("sync_failed").join()).to.include(inDataDir("data.db"));
+    await node.terminate("SIGKILL");
+    // A supervisor restarts the node before anyone has repaired the disk. Whether that works depends on the kernel.
+    await start().catch(() => undefined);
+    await node.terminate("SIGKILL");
+    disk.growPool();
 
-      await start();
-      const reader = holdWal();
-      expect(await putInTurn("late")).to.equal(20);
-      await node.terminate("SIGKILL");
-      reader.close();
-      disk.remount();
-      await start();
-      await expectNothingLost();
-    });
+    await start();
+    const reader = holdWal();
+    expect(await putInTurn("late")).to.equal(20);
+    await node.terminate("SIGKILL");
+    reader.close();
+    disk.remount();
+    await start();
+    await expectNothingLost();
+  });
 
   /** Until the result is closed, no checkpoint of data.db copies a later commit, so the WAL does not restart. */
   function holdWal(): Sqlite.Database {
@@ -188,14 +179,15 @@ describe("a node whose disk fails", function () {
     });
 
   for (const operation of ["write", "sync"])
-    it(`loses no put if a ${operation} of the commit log fails`, async () => {
-      await start(failing(operation, "data.db-log"));
+    it(`loses no put if a ${operation} of the write-ahead log fails`, async () => {
+      const env = failing(operation, "data.db-wal");
       rmSync(path.join(node.directory, operation));
-      await putKeys("before", 50, KIB, "put");
+      await start(env);
+      await putKeys("before", 50, KIB);
       writeFileSync(path.join(node.directory, operation), "");
-      await putKeys("during", 16, KIB, "put");
+      await putKeys("during", 16, KIB);
       expect(logged(operation === "sync" ? "sync_failed" : "commit_failed").join()).to.include(
-        inDataDir("data.db-log"),
+        inDataDir("data.db"),
       );
       await node.terminate("SIGKILL");
       await start();

@@ -586,13 +586,6 @@ export class Cluster {
       if (image === emptyFile) this.feedCauses.onLogLost();
       else this.feedCauses.record("rolled back");
     };
-    host.disk.data.onLoggedWriteSkipped = () => {
-      if (this.dataLossMs(id) === undefined)
-        this.reportViolation(
-          "logged_write_lost",
-          `${id.slice(-2)} committed without a write of its commit log`,
-        );
-    };
     for (const file of [host.disk.data, host.disk.hints])
       file.onReadFailed = () => this.recordDisruption("read failed", [id]);
     host.disk.data.onSynced = (changes) => {

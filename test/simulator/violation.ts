@@ -176,8 +176,6 @@ export type ViolationKind =
   | "row_regressed"
   /** I20: a replica swapped a record although merging it would have had another effect. */
   | "wrong_swap"
-  /** I32: data.db has taken the place of the commit log without one of its writes. */
-  | "logged_write_lost"
   /** I29: a node changed or removed an undecodable row that no administrator has had saved. */
   | "undecodable_row_destroyed"
   /** A node forwarded a write that had been forwarded to it. */

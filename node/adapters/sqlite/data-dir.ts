@@ -13,8 +13,6 @@ export interface StorageFiles {
   readonly identity: string;
   /** The keys that this node owns. */
   readonly data: string;
-  /** The latest writes to those keys, until data.db has them. */
-  readonly commitLog: string;
   /** Hints for other owners. */
   readonly hints: string;
   /** The ring document, and this node's Paxos state for the next one. */
@@ -35,7 +33,6 @@ export function storageFiles(dataDir: string): StorageFiles {
   return {
     identity: join(dataDir, NODE_IDENTITY_FILE),
     data: join(dataDir, "data.db"),
-    commitLog: join(dataDir, "data.db-log"),
     hints: join(dataDir, "hints.db"),
     ring: join(dataDir, "ring.json"),
     ringCopy: join(dataDir, "ring-copy.json"),
@@ -175,8 +172,6 @@ export function quarantineFiles(
   const paths = (["ring", "data", "hints"] as const)
     .filter((name) => fileKinds.includes(name))
     .flatMap((name) => [`${files[name]}-shm`, walPath(files[name]), files[name]]);
-  // A corrupt database is salvaged, and then still needs its commit log.
-  if (reason === "stale" && fileKinds.includes("data")) paths.push(files.commitLog);
   for (const file of paths) if (existsSync(file)) renameSync(file, join(directory, basename(file)));
   for (const path of [directory, dataDir]) syncDirectory(path);
   return directory;

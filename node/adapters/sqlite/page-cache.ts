@@ -35,7 +35,7 @@ const CHUNK_BYTES = 4 * 1024 * 1024;
 export async function dropSuspectPages(dataDir: string, log: Log): Promise<void> {
   const files = storageFiles(dataDir);
   const unclosed = [files.data, files.hints].filter((path) => existsSync(walPath(path)));
-  const logs = [files.commitLog, ...unclosed.map(walPath)];
+  const logs = unclosed.map(walPath);
   const suspects = [...logs, ...unclosed].filter((path) => existsSync(path));
   if (suspects.length === 0) return;
   const lock = new StorageLock(files.lock);

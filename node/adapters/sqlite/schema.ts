@@ -12,8 +12,8 @@ import { abortAfterFailedSync } from "../sync.ts";
  */
 
 /**
- * Increment this with any change to the SQL below, or to the bytes or the meaning of anything in the tables or the
- * commit log, and add a migration to node/migrations.
+ * Increment this with any change to the SQL below, or to the bytes or the meaning of anything in the tables, and
+ * add a migration to node/migrations.
  */
 export const SCHEMA_VERSION = 9;
 /** Earlier schemas have another data model, so no migration starts from them. */

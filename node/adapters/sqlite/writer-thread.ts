@@ -3,10 +3,10 @@ import { DatabaseError } from "../../core/ports/database.ts";
 import { TreeReader } from "../../core/storage/merkle/tree.ts";
 import type { StorageLimits } from "../../core/storage/writer/apply.ts";
 import { GroupCommit } from "../../core/storage/writer/group-commit.ts";
+import { replayCommitLog } from "../../migrations/commit-log.ts";
 import { CryptoRandom, md5Digester, wallClock } from "../runtime.ts";
 import { SHARED, storageFiles } from "./data-dir.ts";
 import { SqliteDatabase } from "./database.ts";
-import { DiskLogFile } from "./log-file.ts";
 import { PortPipe, reportBeyondRepair, serveThread, tryCheckpoint } from "./worker.ts";
 
 /**
@@ -42,14 +42,13 @@ function countRowsInTree(data: SqliteDatabase): number {
 serveThread(() => {
   const files = storageFiles(dataDir);
   const options = { role: "write", cacheBytes, maxFileBytes, onBeyondRepair: reportBeyondRepair } as const;
+  replayCommitLog(dataDir, options, limits);
   const data = new SqliteDatabase({ ...options, path: files.data });
   const hints = new SqliteDatabase({ ...options, path: files.hints, isShrinkable: true });
-  const log = new DiskLogFile(files.commitLog);
   const pipe = new PortPipe(port, commitAll);
   const engine = new GroupCommit({
     data,
     hints,
-    log,
     pipe,
     limits,
     hash: md5Digester,
@@ -79,10 +78,8 @@ serveThread(() => {
       // Closing would checkpoint too, but SQLite would discard any error.
       restartData();
       restartHints();
-      tryCheckpoint(files.commitLog, () => engine.eraseLog());
       data.close();
       hints.close();
-      log.close();
     },
   };
 });

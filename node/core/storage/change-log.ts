@@ -90,22 +90,14 @@ export class ChangeLogWriter {
     this.#isReconciled = true;
   }
 
-  /** Whether the key's bucket has a log. Valid after the first `begin`. */
-  includes(name: RecordKey): boolean {
-    return this.#bucketOf(name) !== undefined;
-  }
-
   /** Call this for each row whose change is visible to reads. */
   changed(name: RecordKey): void {
-    const bucket = this.#bucketOf(name);
+    if (!this.#buckets?.length) return;
+    const bucket = this.#lookup.find(name, this.#buckets)?.name;
     if (bucket === undefined) return;
     const names = this.#pending.get(bucket);
     if (names === undefined) this.#pending.set(bucket, [name]);
     else names.push(name);
-  }
-
-  #bucketOf(name: RecordKey): string | undefined {
-    return this.#buckets?.length ? this.#lookup.find(name, this.#buckets)?.name : undefined;
   }
 
   /** Appends the changes so far, and returns their buckets. Call it before the commit. */

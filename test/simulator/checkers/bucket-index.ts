@@ -15,7 +15,7 @@ export function checkBucketIndexes(cluster: Cluster): void {
 
 export function listsAllRows(host: SimulatedHost): boolean {
   const index = indexOf(host);
-  return [...host.disk.data.storedRows.values()].every(
+  return [...host.disk.data.rows.values()].every(
     (row) => checkRow(row, simulatedHash).state !== "valid" || index.has(row),
   );
 }

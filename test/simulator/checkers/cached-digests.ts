@@ -66,9 +66,9 @@ function findRowProblem(known: KnownRow, rowKey: string, disk: SimulatedDisk): s
   const row = disk.data.rows.get(rowKey);
   if (known === "absent") return row && "is absent, although its disk has one";
   const problem = findProblem(known.digest, rowKey, disk);
-  // The commit log does not store actors.
-  if (problem !== undefined || disk.data.loggedKeys.includes(rowKey)) return problem;
-  return equalsLatin1(known.localActor, row!.localActor) ? undefined : "has another actor on its disk";
+  return (
+    problem ?? (equalsLatin1(known.localActor, row!.localActor) ? undefined : "has another actor on its disk")
+  );
 }
 
 function findProblem(digest: Uint8Array, rowKey: string, { data, hints }: SimulatedDisk): string | undefined {

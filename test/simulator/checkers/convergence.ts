@@ -144,7 +144,7 @@ function equal(left: Uint8Array | undefined, right: Uint8Array | undefined): boo
 export function findInconsistentLeaf(file: DatabaseFile): string | undefined {
   const tree = new TreeReader(treeOnDisk(file));
   const expected = new Map<number, { hash: Uint8Array; keys: number }>();
-  for (const { position, digest } of file.storedRows.values()) {
+  for (const { position, digest } of file.rows.values()) {
     const leaf = expected.get(leafOf(position)) ?? { hash: new Uint8Array(HASH_BYTES), keys: 0 };
     xorHash(leaf.hash, 0, digest);
     leaf.keys += 1;

@@ -225,7 +225,7 @@ function medianTimeMs(hosts: readonly SimulatedHost[], nowMs: number): number {
 const MINUTE_MS = 60_000;
 
 /** Checks that every row that can expire is in the expiry index, at its expiry minute or earlier. */
-export function findUnindexedRow({ storedRows: rows, tree }: DatabaseFile): string | undefined {
+export function findUnindexedRow({ rows, tree }: DatabaseFile): string | undefined {
   const indexedMinutes = new Map<string, number>();
   for (const [, part] of treeOnDisk({ tree }).merged()) {
     if (part.kind !== "expiry" || part.entry.minute === 0) continue;

@@ -82,7 +82,7 @@ export type FaultAction =
       /** The age of the snapshot, or 0 for an empty disk. */
       readonly ageMs: number;
       readonly downMs: number;
-      /** Whether the node's record of its peers' acknowledgments is lost or rolled back too. A snapshot then also has the commit log. */
+      /** Whether the node's record of its peers' acknowledgments is lost or rolled back too. */
       readonly includesAcks: boolean;
     };
 

@@ -5,7 +5,7 @@ import type { Cluster } from "../cluster.ts";
 import type { Mark } from "../coverage-marks.ts";
 import { DESTRUCTIVE_FAULTS } from "../scenario.ts";
 import { SeededRandom } from "../../support/seeded-random.ts";
-import { emptyFile, type FileImage, withoutLog } from "../../support/virtual/world/simulated-disk.ts";
+import { emptyFile, type FileImage } from "../../support/virtual/world/simulated-disk.ts";
 import { simulatedHash } from "../../support/virtual/world/simulated-hash.ts";
 import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { treeOnDisk } from "../../support/virtual/world/simulated-tree.ts";
@@ -215,7 +215,7 @@ export class FaultExecutor {
   #damageAnyRow(fault: RowDamage): void {
     const host = this.#host(fault.node);
     const random = SeededRandom.fromSeed(fault.choice);
-    const rowKeys = [...host.disk[fault.database].storedRows.keys()].sort();
+    const rowKeys = [...host.disk[fault.database].rows.keys()].sort();
     if (rowKeys.length > 0) this.damageRow(host, random.pick(rowKeys), fault, random);
   }
 
@@ -246,7 +246,7 @@ export class FaultExecutor {
     if (host.node === undefined) return;
     const random = this.#cluster.random.fork("salvage", Math.floor(this.#cluster.loop.nowMs));
     this.#crash(host, "kill", random.skewed(20, 2_000));
-    const unreadable = [...host.disk[name].storedRows.keys()].sort().filter(() => random.chance(0.3));
+    const unreadable = [...host.disk[name].rows.keys()].sort().filter(() => random.chance(0.3));
     salvageWithout(this.#cluster, host, { name, unreadable, random });
   }
 
@@ -268,10 +268,7 @@ export class FaultExecutor {
     const host = this.#host(fault.node);
     const { loop, marks } = this.#cluster;
     const isEmpty = fault.kind === "lost_database";
-    const images = fault.databases.map((name) => {
-      if (isEmpty) return emptyFile;
-      return fault.includesAcks ? host.disk[name].snapshot() : withoutLog(host.disk[name].snapshot());
-    });
+    const images = fault.databases.map((name) => (isEmpty ? emptyFile : host.disk[name].snapshot()));
     const savedAcks = isEmpty ? undefined : host.disk.acknowledgments;
     loop.after(fault.ageMs, () => {
       if (this.#stopped) return;

@@ -4,7 +4,6 @@ import { Salvage } from "../../../node/core/storage/salvage.ts";
 import type { Cluster } from "../cluster.ts";
 import { ImmediateDatabase } from "../../support/virtual/world/immediate-database.ts";
 import type { SeededRandom } from "../../support/seeded-random.ts";
-import { withoutLog } from "../../support/virtual/world/simulated-disk.ts";
 import { simulatedHash as hash } from "../../support/virtual/world/simulated-hash.ts";
 import type { SimulatedHost } from "../../support/virtual/world/simulated-host.ts";
 import { treeOnDisk } from "../../support/virtual/world/simulated-tree.ts";
@@ -20,13 +19,12 @@ export function salvageWithout(
 ): void {
   const [file, target, isIndexIntact] = [host.disk[name], new ImmediateDatabase(), random.chance(0.5)];
   const salvage = new Salvage({ name, target, hash, random });
-  const readable = new Map([...file.storedRows].filter(([rowKey]) => !unreadable.includes(rowKey)));
+  const readable = new Map([...file.rows].filter(([rowKey]) => !unreadable.includes(rowKey)));
   for (const row of readable.values()) salvage.addRow(row);
-  for (const { position } of (isIndexIntact ? file.storedRows : readable).values())
-    salvage.addPosition(position);
+  for (const { position } of (isIndexIntact ? file.rows : readable).values()) salvage.addPosition(position);
   salvage.finish(treeOnDisk(file).identity(), isIndexIntact);
 
-  for (const [rowKey, row] of file.storedRows) {
+  for (const [rowKey, row] of file.rows) {
     const copy = target.file.rows.get(rowKey);
     const isIntact = readable.has(rowKey) && checkRow(row, hash).state !== "corrupt";
     if (isIntact && checkRow(copy, hash).state !== checkRow(row, hash).state)
@@ -48,9 +46,5 @@ export function salvageWithout(
     cluster.exemptions.onLoss(host);
     cluster.claims.markPossiblyStale(host.id);
   }
-  const logged = file.loggedKeys
-    .filter((rowKey) => !unreadable.includes(rowKey))
-    .map((rowKey) => file.rows.get(rowKey)!);
-  file.restore(withoutLog(target.file.snapshot()));
-  for (const row of logged) file.putLoggedRow(row);
+  file.restore(target.file.snapshot());
 }

@@ -135,32 +135,8 @@ export const TOMBSTONE_GC_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "node/core/repair/recovery/stale-data.ts",
-        search: "!store.isEmpty(name) && this.#gcEpochs[name].reached < round",
-        replace: "!store.isEmpty(name) && this.#gcEpochs[name].reached < Math.min(0, round)",
-      },
-    ],
-  },
-  {
-    name: "stale_log_not_counted",
-    breaks: "a restored data.db passes for empty, and so for current, although its commit log has writes",
-    script: RESTORED_FILES,
-    edits: [
-      {
-        file: "node/core/storage/client.ts",
-        search: '(database === "hints" || this.#logged.isEmpty)',
-        replace: "true",
-      },
-    ],
-  },
-  {
-    name: "stale_log_moved_to_hints",
-    breaks: "the entries of a restored commit log escape the quarantine as hints",
-    script: RESTORED_FILES,
-    edits: [
-      {
-        file: "node/core/storage/writer/group-commit.ts",
-        search: " && !this.#identity.isBehindHints",
-        replace: "",
+        search: "rows[name] > 0 && this.#gcEpochs[name].reached < round",
+        replace: "rows[name] > 0 && this.#gcEpochs[name].reached < Math.min(0, round)",
       },
     ],
   },

@@ -1,12 +1,7 @@
-import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import Sqlite from "better-sqlite3";
-import { md5Digester } from "../../../node/adapters/runtime.ts";
-import { storageFiles } from "../../../node/adapters/sqlite/data-dir.ts";
-import { IDENTITY_SEQ } from "../../../node/adapters/sqlite/tables.ts";
-import { decodeIdentity } from "../../../node/core/storage/identity-codec.ts";
-import { type LogGroup, readGroups } from "../../../node/core/storage/writer/commit-log.ts";
 import type * as Codec from "../../../node/core/version/codec.ts";
 import { Fields } from "./fields.ts";
 import { loadDataDirectory } from "./fixture.ts";
@@ -41,11 +36,6 @@ export function readRecords(fixture: string): Buffer[] {
   return recordsOf(readDatabases(fixture).rows);
 }
 
-/** The groups of a fixture's commit logs that its databases lack. */
-export function readLogGroups(fixture: string): LogGroup[] {
-  return readDatabases(fixture).logGroups ?? [];
-}
-
 /** Returns the kinds of row, cell and field that the code in `checkout` can store, but that the fixture lacks. */
 export async function findGaps(
   fixture: string,
@@ -53,8 +43,7 @@ export async function findGaps(
   hasLossMarkers: boolean,
 ): Promise<string[]> {
   const codec = (await import(path.join(checkout, "node/core/version/codec.ts"))) as typeof Codec;
-  const { rows, filledTables, logGroups } = readDatabases(fixture);
-  const logged = logGroups?.flatMap(({ entries }) => entries);
+  const { rows, filledTables } = readDatabases(fixture);
   const records = recordsOf(rows).map((record) => codec.decodeRecord(record));
   const fields = new Fields();
   for (const record of records) codec.encodeRecord(fields.watch(record));
@@ -63,8 +52,6 @@ export async function findGaps(
     "a hint with a record": rows.some((row) => row.hint_for !== "" && row.record.length > 0),
     "a hint marker": rows.some((row) => row.hint_for !== "" && row.record.length === 0),
     "a loss marker": !hasLossMarkers || rows.some(isLossMarker),
-    "a swap in a commit log": logged?.some(({ swap }) => swap !== undefined) ?? true,
-    "a new key in a commit log": logged?.some(({ swap }) => swap === undefined) ?? true,
     "a partial row": rows.some(({ digest }) => digest.indexOf("partial:") === 0),
     "an item": rows.some(({ item }) => item !== null),
     "a register": cells.some(({ kind }) => kind === "register"),
@@ -78,9 +65,7 @@ export async function findGaps(
   ];
 }
 
-/** `logGroups` is undefined for a schema without a commit log. */
-function readDatabases(fixture: string) {
-  let logGroups: LogGroup[] | undefined;
+function readDatabases(fixture: string): { rows: Row[]; filledTables: Map<string, boolean> } {
   const [rows, filledTables] = [new Array<Row>(), new Map<string, boolean>()];
   const copy = mkdtempSync(path.join(os.tmpdir(), "dynamokv-coverage-"));
   try {
@@ -94,23 +79,11 @@ function readDatabases(fixture: string) {
           const hasRows = database.prepare(`SELECT 1 FROM ${table}`).get() !== undefined;
           filledTables.set(table, hasRows || filledTables.get(table) === true);
         }
-        const { commitLog } = storageFiles(path.join(copy, String(index)));
-        if (name === "data.db" && existsSync(commitLog))
-          (logGroups ??= []).push(...unappliedGroups(commitLog, database));
         database.close();
       }
     }
   } finally {
     rmSync(copy, { recursive: true });
   }
-  return { rows, filledTables, logGroups };
-}
-
-function unappliedGroups(commitLog: string, database: Sqlite.Database): LogGroup[] {
-  const stored = database
-    .prepare<[number], Buffer>("SELECT changes FROM merkle_changes WHERE seq = ?")
-    .pluck()
-    .get(IDENTITY_SEQ)!;
-  const { sequence } = decodeIdentity(stored, md5Digester)!;
-  return readGroups(readFileSync(commitLog), md5Digester).groups.filter(({ at }) => at.sequence > sequence);
+  return { rows, filledTables };
 }

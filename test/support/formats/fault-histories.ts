@@ -113,27 +113,6 @@ export async function writeUntilCrash(
   await Promise.all(replies);
 }
 
-/** Restarts the first two nodes, and kills them while an overwrite and a new key are only in their commit logs. */
-export async function crashWithCommitLogs(
-  script: Script,
-  cluster: RecordedCluster,
-  crash: number,
-): Promise<void> {
-  await cluster.start([0, 1]);
-  await awaitFirstTwo(script, cluster);
-  const ports = cluster.nodes.slice(0, 2).map(({ clientPort }) => clientPort);
-  const overwritten = await script.ownedBy(`plain/logged-overwrite-${crash}`, ports);
-  const created = await script.ownedBy(`plain/logged-${crash}`, ports);
-  // A delete is a transaction, after which the logs stay unapplied for their full time.
-  await script.run(
-    remove(overwritten),
-    put(overwritten, "old"),
-    put(overwritten, "new"),
-    put(created, "new"),
-  );
-  await cluster.stop([0, 1], "SIGKILL");
-}
-
 /** Resolves when the first two nodes reach each other, and sends the script's requests to the first. */
 export async function awaitFirstTwo(script: Script, cluster: RecordedCluster): Promise<void> {
   script.api = await cluster.api(0);

@@ -11,7 +11,7 @@ export const FIXTURES = path.join(import.meta.dirname, "../../fixtures");
  * Has a directory `schema-N` for each format of stored data, which that format's own code has written:
  *
  * - `node-1/` to `node-3/`: data directories, each file compressed with Brotli. The third node was stopped, and the
- *   others crashed later, so they have hints for it, write-ahead logs and, from schema 9 on, commit logs.
+ *   others crashed later, so they have hints for it, write-ahead logs and, in schema 9, commit logs.
  * - `backup/`, `encrypted-backup/` and `export.jsonl`: copies of that cluster's data.
  * - `cluster-secret` and `backup-key`: their keys, which protect nothing else.
  * - `contents.json`: see `Contents`.

@@ -11,9 +11,9 @@ import type { Endpoint } from "../../../node/core/rpc/endpoint.ts";
 import { FRAME, FrameQueue } from "../../../node/core/rpc/frames.ts";
 import * as handshake from "../../../node/core/rpc/handshake.ts";
 import * as messages from "../../../node/core/rpc/messages.ts";
-import { type LogGroup, logGroupCodec } from "../../../node/core/storage/writer/commit-log.ts";
 import { decodeRecord, encodeRecord } from "../../../node/core/version/codec.ts";
 import { decisionLogCodec } from "../../../node/core/version/decision-log.ts";
+import { logGroupCodec } from "../../../node/migrations/commit-log.ts";
 import { type RecordedCall, servedEndpoints, toBase64 } from "../virtual/peer-messages.ts";
 import type { Format, SampleCodec } from "./description.ts";
 import { FIXTURES } from "./fixture.ts";
@@ -28,6 +28,7 @@ export function storedFormats(): Formats {
   return {
     ...sqlFormats(),
     record: RECORD,
+    // Only earlier versions write it, but their logs are still replayed.
     "group of the commit log": fromCodec(logGroupCodec),
     "decision log": fromCodec(decisionLogCodec),
     "result in a decision log": fromCodec(loggedResultCodec),
@@ -38,7 +39,7 @@ export function storedFormats(): Formats {
 const MAX_SAMPLE_BYTES = 1_024;
 
 /** Adds the golden records that today's code decodes, which have the fields that no client can set. */
-export function storedSamples(stored: readonly Uint8Array[], logGroups: readonly LogGroup[]): Samples {
+export function storedSamples(stored: readonly Uint8Array[]): Samples {
   const records = [...stored, ...readGoldenFiles("record")].filter(
     (bytes) => bytes.length <= MAX_SAMPLE_BYTES && tryDecode(() => decodeRecord(bytes)),
   );
@@ -46,7 +47,6 @@ export function storedSamples(stored: readonly Uint8Array[], logGroups: readonly
     .flatMap((bytes) => decodeRecord(bytes).consensus?.log ?? [])
     .filter((log) => log.length > 0);
   return {
-    "group of the commit log": logGroups.map((group) => toBase64(encode(logGroupCodec, group))),
     record: [...new Set(records.map(toBase64))],
     "decision log": [...new Set(logs.map(toBase64))],
   };

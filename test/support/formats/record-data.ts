@@ -5,7 +5,6 @@ import { eventually, until } from "../until.ts";
 import { findGaps } from "./coverage.ts";
 import {
   awaitFirstTwo,
-  crashWithCommitLogs,
   loseValue,
   setClocksBack,
   writeDuringFaults,
@@ -22,8 +21,6 @@ const [MINUTE_MS, UNTIL_SWEEP_MS] = [60_000, 10_000];
 /** One less than the nodes, so that each key has a fallback node, which stores hints with records. */
 const REPLICAS = 2;
 const MAX_CRASHES = 6;
-/** What a fixture has only if a crash comes at the right moment. */
-const TIMED_GAPS = new Set(["consensus.proposal", "a swap in a commit log", "a new key in a commit log"]);
 const FIRST_SCHEMA_WITH_LOSS_MARKERS = 6;
 
 /**
@@ -47,15 +44,14 @@ export async function recordData(fixture: string, checkout: string, schemaVersio
     const script = await runHistories(cluster, hasLossMarkers);
     for (let crash = 1; ; crash++) {
       await writeUntilCrash(script, cluster, crash);
-      await crashWithCommitLogs(script, cluster, crash);
       saveDataDirectories(cluster, fixture);
       const gaps = await findGaps(fixture, checkout, hasLossMarkers);
       if (gaps.length === 0) break;
-      if (!gaps.some((gap) => TIMED_GAPS.has(gap)) || crash === MAX_CRASHES)
+      if (!gaps.includes("consensus.proposal") || crash === MAX_CRASHES)
         throw new Error(
           `the fixture lacks ${gaps.join(", ")}: add a history to test/support/formats/histories.ts`,
         );
-      console.log(`crashing again, because the fixture lacks ${gaps.join(", ")}`);
+      console.log("crashing again, because no conditional write was between its accept and its commit");
       await cluster.start([0, 1]);
       await awaitFirstTwo(script, cluster);
     }

@@ -151,11 +151,9 @@ export class ClusterHarness {
     return this.loop.runUntil(this.nowMs + ms);
   }
 
-  /** Lets messages and disk writes that are in flight finish, and the commit logs be applied. */
-  async settle(): Promise<void> {
-    await this.advance(SETTLE_MS);
-    if (this.nodes.some(({ isUp, disk }) => isUp && disk.data.loggedKeys.length > 0))
-      await this.advance(SETTLE_MS);
+  /** Lets messages and disk writes that are in flight finish. */
+  settle(): Promise<void> {
+    return this.advance(SETTLE_MS);
   }
 
   /** Advances time until the condition holds, but by at most `withinMs`. Returns whether it holds. */

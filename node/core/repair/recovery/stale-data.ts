@@ -38,7 +38,7 @@ import { sleep } from "../../scheduling.ts";
  */
 
 export interface StaleDataDetectorDeps extends Runtime {
-  readonly store: Pick<IdentityStore, "opened" | "isEmpty" | "advanceGcEpoch">;
+  readonly store: Pick<IdentityStore, "opened" | "rows" | "advanceGcEpoch">;
   readonly ring: RoutingRing;
   readonly rpc: Rpc;
   readonly writeQuorum: number;
@@ -325,8 +325,8 @@ export class StaleDataDetector {
 
   /** A database without rows cannot be stale. */
   #databasesBehind(round: number): DatabaseName[] {
-    const { store } = this.#deps;
-    return DATABASES.filter((name) => !store.isEmpty(name) && this.#gcEpochs[name].reached < round);
+    const rows = this.#deps.store.rows();
+    return DATABASES.filter((name) => rows[name] > 0 && this.#gcEpochs[name].reached < round);
   }
 
   #hasStored(gcEpoch: GcEpoch): boolean {

@@ -37,8 +37,6 @@ export function applyCommand({ call, command }: QueuedCommand, batch: Batch, dep
   const { data, hints, returnValues } = batch;
   const { identity, hintChanges, hash } = deps;
   switch (command.kind) {
-    case "apply_log":
-      return STORED;
     case "rebuild":
       data.rebuildLeaves(command.leaves, hash);
       return STORED;

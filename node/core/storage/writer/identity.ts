@@ -23,8 +23,7 @@ import { maxRank, type Rank } from "../../version/rank.ts";
 
 /**
  * The identity and commit count of data.db, which are part of every acknowledgment. The count is written in
- * the transaction that it counts, so a file with a lower count than was once acknowledged has lost commits. The
- * groups of the commit log are counted too, so that their loss shows in the same way.
+ * the transaction that it counts, so a file with a lower count than was once acknowledged has lost commits.
  *
  * Invariant: `commitPoint` is durable. A failed commit leaves it unchanged, whatever may have reached the
  * disk.
@@ -92,26 +91,9 @@ export class DataDbIdentity {
     return this.#hints;
   }
 
-  /** Whether hints.db has reached a round of tombstone GC that data.db has not, as after a restore of data.db alone. */
-  get isBehindHints(): boolean {
-    return this.#identity.gcEpoch.reached < this.#hints.gcEpoch.reached;
-  }
-
   /** Returns the same object until the next commit. */
   get commitPoint(): CommitPoint {
     return this.#commitPoint;
-  }
-
-  /** The commit point of the next group of the commit log. */
-  get nextCommitPoint(): CommitPoint {
-    const { storeId, runId, sequence } = this.#commitPoint;
-    return { storeId, runId, sequence: sequence + 1 };
-  }
-
-  /** Call this when the commit log has durably added commits. */
-  logged(commits: number): void {
-    const { storeId, runId, sequence } = this.#commitPoint;
-    this.#commitPoint = { storeId, runId, sequence: sequence + commits };
   }
 
   /** Takes effect when the open transaction commits. */

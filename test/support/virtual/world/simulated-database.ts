@@ -96,8 +96,8 @@ export class SimulatedDatabase implements Database {
     const changes = this.#open;
     invariant(changes !== undefined, "commit without a transaction");
     const startsAtMs = this.#thread.localMs;
-    const durationMs = this.#disk.syncMs(startsAtMs, this.#random);
-    const failure = this.#disk.failureAt(startsAtMs);
+    const durationMs = this.#commitMs();
+    const failure = this.#failureAt(startsAtMs);
     if (changes.rows.size > 0 || changes.tree.size > 0) {
       this.#thread.effect(
         () => {
@@ -132,8 +132,6 @@ export class SimulatedDatabase implements Database {
   read(position: Uint8Array): StoredRow | undefined {
     this.#spend(0.005);
     injectReadFailure(this.#file);
-    if (this.#file.damagedRows.has(toRowKey(position)))
-      throw new DatabaseError("corrupt", "a page is damaged");
     return this.#find(toRowKey(position));
   }
 
@@ -282,11 +280,11 @@ export class SimulatedDatabase implements Database {
 
   #find(rowKey: string): StoredRow | undefined {
     const latest = this.#pendingTransactions().findLast(({ rows }) => rows.has(rowKey));
-    return latest === undefined ? this.#file.storedRow(rowKey) : latest.rows.get(rowKey);
+    return latest === undefined ? this.#file.rows.get(rowKey) : latest.rows.get(rowKey);
   }
 
   #view(): Map<string, StoredRow> {
-    const view = new Map(this.#file.storedRows);
+    const view = new Map(this.#file.rows);
     for (const { rows } of this.#pendingTransactions()) applyTo(view, rows);
     return view;
   }
@@ -294,6 +292,18 @@ export class SimulatedDatabase implements Database {
   /** The transactions that this connection sees in addition to the disk, oldest first. */
   #pendingTransactions(): readonly Transaction[] {
     return this.#open === undefined ? this.#unsynced : [...this.#unsynced, this.#open];
+  }
+
+  #commitMs(): number {
+    const slow = this.#thread.localMs < this.#disk.slowUntilMs ? this.#disk.slowness : 1;
+    return this.#random.skewed(0.2, 5) * slow;
+  }
+
+  #failureAt(timeMs: number): DatabaseError | undefined {
+    if (timeMs < this.#disk.fullUntilMs) return new DatabaseError("disk_full", "database or disk is full");
+    if (this.#disk.failingCommits === 0) return undefined;
+    this.#disk.failingCommits -= 1;
+    return new DatabaseError("io_error", "disk I/O error");
   }
 
   #spend(durationMs: number): void {
@@ -335,7 +345,7 @@ export class SimulatedReaderDatabase implements Database {
   read(position: Uint8Array): StoredRow | undefined {
     this.#thread.spend(0.005);
     injectReadFailure(this.#file);
-    return this.#file.storedRow(toRowKey(position));
+    return this.#file.rows.get(toRowKey(position));
   }
 
   /** Leaves every row to `read`, which takes the time and injects the failures. */
@@ -344,7 +354,7 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   positionInRow(position: Uint8Array): Uint8Array | undefined {
-    return this.#file.storedRow(toRowKey(position))?.position;
+    return this.#file.rows.get(toRowKey(position))?.position;
   }
 
   write(): void {
@@ -360,19 +370,17 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   scan(after: Uint8Array | undefined, limit: number): StoredRow[] {
-    return scanRows(this.#file.storedRows, after, limit);
+    return scanRows(this.#file.rows, after, limit);
   }
 
   hintPositions(owner: string, after: Uint8Array | undefined, limit: number): Uint8Array[] {
     this.#thread.spend(0.005);
-    return this.#file.hasCorruptIndex
-      ? []
-      : listPositions(this.#file.storedRows, owner, after).slice(0, limit);
+    return this.#file.hasCorruptIndex ? [] : listPositions(this.#file.rows, owner, after).slice(0, limit);
   }
 
   digests(after: Uint8Array, before: Uint8Array, limit: number): RowDigest[] {
     this.#thread.spend(0.005);
-    return listDigests(this.#file.storedRows, after, before, limit);
+    return listDigests(this.#file.rows, after, before, limit);
   }
 
   positions(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
@@ -380,21 +388,21 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   hintsWithRecords(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
-    return listHintsWithRecords(this.#file.storedRows, after, before).slice(0, limit);
+    return listHintsWithRecords(this.#file.rows, after, before).slice(0, limit);
   }
 
   recordBytes(position: Uint8Array): number {
-    return this.#file.storedRow(toRowKey(position))?.record.length ?? 0;
+    return this.#file.rows.get(toRowKey(position))?.record.length ?? 0;
   }
 
   locate(position: Uint8Array): FileRow | undefined {
-    const row = this.#file.storedRow(toRowKey(position));
+    const row = this.#file.rows.get(toRowKey(position));
     return row && toFileRow(row, this.#file);
   }
 
   inFileOrder(afterId: number, limit: number): FileRow[] {
     this.#thread.spend(0.005);
-    return listInFileOrder(this.#file.storedRows, this.#file)
+    return listInFileOrder(this.#file.rows, this.#file)
       .filter(({ id }) => id > afterId)
       .slice(0, limit);
   }
@@ -408,22 +416,22 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   lastRowId(): number {
-    return listInFileOrder(this.#file.storedRows, this.#file).at(-1)?.id ?? 0;
+    return listInFileOrder(this.#file.rows, this.#file).at(-1)?.id ?? 0;
   }
 
   itemKeys(range: ItemRange, limit: number): Uint8Array[] {
-    return itemKeysIn(this.#file.storedRows.values(), range, limit);
+    return itemKeysIn(this.#file.rows.values(), range, limit);
   }
 
   lossMarkers(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
-    return positionsBetween([...this.#file.storedRows.values()].filter(isLossMarker), after, before).slice(
+    return positionsBetween([...this.#file.rows.values()].filter(isLossMarker), after, before).slice(
       0,
       limit,
     );
   }
 
   placeholders(after: Uint8Array, before: Uint8Array, limit: number): Uint8Array[] {
-    return positionsBetween([...this.#file.storedRows.values()].filter(isPlaceholder), after, before).slice(
+    return positionsBetween([...this.#file.rows.values()].filter(isPlaceholder), after, before).slice(
       0,
       limit,
     );
@@ -442,19 +450,19 @@ export class SimulatedReaderDatabase implements Database {
   }
 
   count(): number {
-    return this.#file.storedRows.size;
+    return this.#file.rows.size;
   }
 
   countHints(): ReturnType<typeof countHintsIn> {
-    return countHintsIn(this.#file.storedRows.values());
+    return countHintsIn(this.#file.rows.values());
   }
 
   countTombstones(): number {
-    return countTombstonesIn(this.#file.storedRows.values());
+    return countTombstonesIn(this.#file.rows.values());
   }
 
   usedBytes(): number {
-    return estimateBytes(this.#file.storedRows);
+    return estimateBytes(this.#file.rows);
   }
 
   identity(): StoreIdentity | undefined {

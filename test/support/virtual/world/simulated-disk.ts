@@ -1,4 +1,4 @@
-import { DatabaseError, type StoredRow, type StoreIdentity } from "../../../../node/core/ports/database.ts";
+import type { StoredRow, StoreIdentity } from "../../../../node/core/ports/database.ts";
 import type { Digester } from "../../../../node/core/ports/runtime.ts";
 import type { SeededRandom } from "../../seeded-random.ts";
 import { BUCKET_INDEX } from "./simulated-block-table.ts";
@@ -20,15 +20,6 @@ export interface Transaction {
 export interface FileImage {
   readonly rows: Rows;
   readonly tree: TreeByName;
-  /** The commit log, and `DatabaseFile.shadowed`. An image without them leaves the present log in place. */
-  readonly log?: { readonly bytes: Uint8Array; readonly shadowed: Changes };
-}
-
-/** The image of the database file alone. */
-export function withoutLog({ rows, tree, log }: FileImage): FileImage {
-  const stored = new Map(rows);
-  applyTo(stored, log?.shadowed ?? new Map());
-  return { rows: stored, tree };
 }
 
 export const emptyFile: FileImage = { rows: new Map(), tree: new Map() };
@@ -36,31 +27,19 @@ export const emptyFile: FileImage = { rows: new Map(), tree: new Map() };
 /**
  * The durable state of one database file, that is, what would survive a power loss. A running process also
  * sees its open transaction and the commit that is being synced (simulated-database.ts).
- *
- * The commit log is a part of data.db here, so `rows` has the logged writes too. Connections see only `storedRows`.
  */
 export class DatabaseFile {
   #rows = new Map<string, StoredRow>();
-  /** For each key with a logged write, the row that the database file itself has. */
-  #shadowed = new Map<string, StoredRow | undefined>();
-  /** The bytes of the commit log. */
-  log: Uint8Array = new Uint8Array(0);
-  #logWrite: LogWrite | undefined;
-  readonly #unreported: LoggedGroup[] = [];
   #tree = new Map<string, TreePart>();
   #revision = 0;
   readonly #rowIds = new Map<string, number>();
   /** The number of upcoming row reads, in any thread, that fail with io_error. */
   failingReads = 0;
-  /** The keys of the rows on a damaged page, which the writer can neither read nor write. */
-  readonly damagedRows = new Set<string>();
   onReadFailed: () => void = () => undefined;
   /** If true, readers find no hints by owner until the writer rebuilds the indexes. */
   hasCorruptIndex = false;
   /** Called when a commit's fsync finishes, before its changes are applied to `rows`. */
   onSynced: (changes: Changes) => void = () => undefined;
-  /** Called if a commit takes the place of the commit log, but leaves a logged key as it was before. */
-  onLoggedWriteSkipped: (rowKey: string) => void = () => undefined;
   onRestored: (image: FileImage) => void = () => undefined;
   /** The commit that is being synced. A crash either applies it completely or discards it. */
   #syncing: Transaction | undefined;
@@ -71,19 +50,6 @@ export class DatabaseFile {
 
   get rows(): Rows {
     return this.#rows;
-  }
-
-  get storedRows(): Rows {
-    return this.#shadowed.size === 0 ? this.#rows : withoutLog(this.snapshot()).rows;
-  }
-
-  storedRow(rowKey: string): StoredRow | undefined {
-    return (this.#shadowed.has(rowKey) ? this.#shadowed : this.#rows).get(rowKey);
-  }
-
-  /** The keys whose latest write is only in the commit log. */
-  get loggedKeys(): string[] {
-    return [...this.#shadowed.keys()];
   }
 
   get tree(): TreeByName {
@@ -123,7 +89,6 @@ export class DatabaseFile {
   synced(transaction: Transaction): void {
     this.#syncing = undefined;
     this.#failedCommit = undefined;
-    this.reportLogged();
     this.onSynced(transaction.rows);
     this.#apply(transaction);
   }
@@ -133,56 +98,11 @@ export class DatabaseFile {
     this.#failedCommit = transaction;
   }
 
-  logWriteStarted(write: LogWrite): void {
-    this.#logWrite = write;
-  }
-
-  /** `length` is how many of its bytes have reached the disk. `group` is set if the writer may acknowledge it. */
-  logWriteEnded(length: number, group?: LoggedGroup): void {
-    const { offset, bytes } = this.#logWrite!;
-    this.#logWrite = undefined;
-    this.log = overwritten(this.log, offset, bytes.subarray(0, length));
-    if (group !== undefined) this.#unreported.push(group);
-  }
-
-  /**
-   * Adds the synced groups up to this commit number to `rows`. That waits until the main thread hears of them, because
-   * before that no read can see them, and nobody has been told that they are durable.
-   */
-  reportLogged(sequence = Infinity): void {
-    while (this.#unreported.length > 0 && this.#unreported[0]!.sequence <= sequence) {
-      const { rows } = this.#unreported.shift()!;
-      this.onSynced(new Map(rows.map((row) => [toRowKey(row.position), row])));
-      for (const row of rows) this.putLoggedRow(row);
-    }
-  }
-
-  putLoggedRow(row: StoredRow): void {
-    const rowKey = toRowKey(row.position);
-    this.#shadowed.set(rowKey, this.storedRow(rowKey));
-    this.#rows.set(rowKey, row);
-    this.#revision += 1;
-  }
-
-  /** Removes the commit log, as if its file had been deleted. */
-  loseLog(): void {
-    this.restore({ ...withoutLog(this.snapshot()), log: { bytes: new Uint8Array(0), shadowed: new Map() } });
-  }
-
   /**
    * Simulates a kill or power loss. Returns whether the commit in progress survived, or undefined if there
    * was none.
    */
   crash(random: SeededRandom, { survivalRate }: { survivalRate: number }): boolean | undefined {
-    // The disk may have any part of a write to the commit log.
-    if (this.#logWrite !== undefined) {
-      const { offset, bytes, findGroup } = this.#logWrite;
-      this.logWriteEnded(random.chance(survivalRate) ? bytes.length : random.below(bytes.length));
-      // A group that has reached the disk whole is replayed, although it was never acknowledged.
-      const group = findGroup(this.log.subarray(offset));
-      if (group !== undefined) this.#unreported.push(group);
-    }
-    this.reportLogged();
     const failedCommit =
       this.#failedCommit !== undefined && random.chance(0.5) ? this.#failedCommit : undefined;
     this.#failedCommit = undefined;
@@ -196,15 +116,12 @@ export class DatabaseFile {
   }
 
   snapshot(): FileImage {
-    const log = { bytes: this.log, shadowed: new Map(this.#shadowed) };
-    return { rows: new Map(this.#rows), tree: new Map(this.#tree), log };
+    return { rows: new Map(this.#rows), tree: new Map(this.#tree) };
   }
 
   restore(image: FileImage): void {
-    const { rows, tree, log } = image;
+    const { rows, tree } = image;
     this.onRestored(image);
-    this.log = log?.bytes ?? this.log;
-    this.#shadowed = new Map(log?.shadowed);
     this.#rows = new Map(rows);
     this.#tree = new Map(tree);
     this.#revision += 1;
@@ -218,15 +135,12 @@ export class DatabaseFile {
     this.#revision += 1;
   }
 
-  /** This and the other faults of a row strike the database file, and the row then counts as they leave it. */
   putRow(row: StoredRow): void {
-    this.#shadowed.delete(toRowKey(row.position));
     this.#rows.set(toRowKey(row.position), row);
     this.#revision += 1;
   }
 
   loseRow(rowKey: string): void {
-    this.#shadowed.delete(rowKey);
     this.#rows.delete(rowKey);
     this.#revision += 1;
   }
@@ -245,17 +159,18 @@ export class DatabaseFile {
 
   /** Flips one bit of the record without updating its digest. */
   flipBit(rowKey: string, random: SeededRandom): void {
-    const row = this.storedRow(rowKey);
+    const row = this.#rows.get(rowKey);
     if (row === undefined || row.record.length === 0) return;
     const record = row.record.slice();
     const index = random.below(record.length);
     record[index] = record[index]! ^ (1 << random.below(8));
-    this.putRow({ ...row, record });
+    this.#rows.set(rowKey, { ...row, record });
+    this.#revision += 1;
   }
 
   /** Cuts off the last byte of a record, and gives the row the digest of the rest. The Merkle tree keeps the old one. */
   truncateRecord(rowKey: string, hash: Digester): void {
-    const row = this.storedRow(rowKey)!;
+    const row = this.#rows.get(rowKey)!;
     const record = row.record.slice(0, -1);
     this.putRow({ ...row, record, digest: hash.md5(record) });
   }
@@ -293,40 +208,10 @@ export class DatabaseFile {
   }
 
   #apply({ rows, tree }: Transaction): void {
-    if (tree.has(IDENTITY) && commitNumberIn(tree) !== commitNumberIn(this.#tree)) {
-      for (const rowKey of this.#shadowed.keys()) if (!rows.has(rowKey)) this.onLoggedWriteSkipped(rowKey);
-      applyTo(this.#rows, this.#shadowed);
-      this.#shadowed.clear();
-    }
     applyTo(this.#rows, rows);
     applyTo(this.#tree, tree);
     this.#revision += 1;
   }
-}
-
-function commitNumberIn(tree: TreeChangesByName): number | undefined {
-  const part = tree.get(IDENTITY);
-  return part?.kind === "identity" ? part.identity.sequence : undefined;
-}
-
-interface LoggedGroup {
-  readonly sequence: number;
-  readonly rows: readonly StoredRow[];
-}
-
-interface LogWrite {
-  readonly offset: number;
-  readonly bytes: Uint8Array;
-  /** Returns the group of this write, if these bytes of the file begin with it. */
-  readonly findGroup: (stored: Uint8Array) => LoggedGroup | undefined;
-}
-
-/** Returns a copy of `file` with `bytes` at `offset`. */
-export function overwritten(file: Uint8Array, offset: number, bytes: Uint8Array): Uint8Array {
-  const result = new Uint8Array(Math.max(file.length, offset + bytes.length));
-  result.set(file);
-  result.set(bytes, offset);
-  return result;
 }
 
 export function applyTo<T>(target: Map<string, T>, changes: ReadonlyMap<string, T | undefined>): void {
@@ -360,20 +245,6 @@ export class SimulatedDisk {
   /** The multiplier for commit latency until `slowUntilMs`. */
   slowness = 1;
   slowUntilMs = 0;
-
-  /** Draws the duration of a sync that starts at `timeMs`. */
-  syncMs(timeMs: number, random: SeededRandom): number {
-    return random.skewed(0.2, 5) * (timeMs < this.slowUntilMs ? this.slowness : 1);
-  }
-
-  /** The error of a commit that starts at `timeMs`, if it fails. */
-  failureAt(timeMs: number, needsSpace = true): DatabaseError | undefined {
-    if (needsSpace && timeMs < this.fullUntilMs)
-      return new DatabaseError("disk_full", "database or disk is full");
-    if (this.failingCommits === 0) return undefined;
-    this.failingCommits -= 1;
-    return new DatabaseError("io_error", "disk I/O error");
-  }
 
   /**
    * `survivalRate` is the probability that a commit in progress survives. It is higher for a kill, which

@@ -1,4 +1,3 @@
-import { decode } from "../../../../node/core/codec/codec.ts";
 import type { NodeId } from "../../../../node/core/node-id.ts";
 import { DynamoNode, type NodePorts } from "../../../../node/core/node.ts";
 import type { Database, OpenedStore, VolumePart } from "../../../../node/core/ports/database.ts";
@@ -6,7 +5,6 @@ import type { Observer } from "../../../../node/core/ports/events.ts";
 import type { Hash, MessagePipe } from "../../../../node/core/ports/runtime.ts";
 import type { NodeSettings } from "../../../../node/core/settings.ts";
 import { StoreClient } from "../../../../node/core/storage/client.ts";
-import { writerResponseCodec } from "../../../../node/core/storage/messages.ts";
 import { ReplicaReader } from "../../../../node/core/storage/reader/reader.ts";
 import type { RowCounts } from "../../../../node/core/storage/rows.ts";
 import { GroupCommit } from "../../../../node/core/storage/writer/group-commit.ts";
@@ -20,7 +18,6 @@ import { type DatabaseHooks, SimulatedDatabase, SimulatedReaderDatabase } from "
 import { emptyFile, SimulatedDisk } from "./simulated-disk.ts";
 import { simulatedHash } from "./simulated-hash.ts";
 import { simulatedInterpreter } from "./simulated-interpreter.ts";
-import { SimulatedLogFile } from "./simulated-log-file.ts";
 import type { SimulatedNetwork } from "./simulated-network.ts";
 import { simulatedPipe } from "./simulated-pipe.ts";
 import {
@@ -253,7 +250,6 @@ export class SimulatedHost {
     const engine = new GroupCommit({
       data: open("data"),
       hints: open("hints"),
-      log: new SimulatedLogFile({ disk, thread, random: random.fork("log"), hooks, hash: this.#deps.hash }),
       pipe: {
         post: (message) => pipe.worker.post(message),
         onMessage: (handler) =>
@@ -268,22 +264,13 @@ export class SimulatedHost {
       limits: this.settings,
       ...(changesPerFold === undefined ? {} : { changesPerFold }),
     });
-    const main: MessagePipe = {
-      post: (message) => pipe.main.post(message),
-      onMessage: (handler) =>
-        pipe.main.onMessage((message) => {
-          const response = decode(writerResponseCodec, message);
-          if (response.kind === "logged") disk.data.reportLogged(response.at.sequence);
-          handler(message);
-        }),
-    };
-    return { pipe: this.#deps.wrapWriter(main), opened: engine.opened };
+    return { pipe: this.#deps.wrapWriter(pipe.main), opened: engine.opened };
   }
 
   /** Counts the rows at startup, as the storage threads do. */
   #rows(): RowCounts {
     const { data, hints } = this.disk;
-    return { data: data.storedRows.size, hints: hints.rows.size, ...countHintsIn(hints.rows.values()) };
+    return { data: data.rows.size, hints: hints.rows.size, ...countHintsIn(hints.rows.values()) };
   }
 
   #startReader(incarnation: Incarnation, random: SeededRandom, index: number): MessagePipe {

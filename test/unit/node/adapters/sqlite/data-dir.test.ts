@@ -97,12 +97,6 @@ describe("quarantine", () => {
     expect(bytes).to.equal("data.dbdata.db-walhints.dbhints.db-shmdata.db".length);
   });
 
-  it("moves the commit log with a stale data.db, but leaves it for a salvaged one", () => {
-    createFiles("data.db", "data.db-log");
-    expect(readdirSync(quarantineFiles(directory, ["data"], "corrupt", 0))).to.deep.equal(["data.db"]);
-    expect(readdirSync(quarantineFiles(directory, ["data"], "stale", 1))).to.deep.equal(["data.db-log"]);
-  });
-
   it("moves only the requested files", () => {
     createFiles("data.db", "hints.db", "hints.db-wal", "ring.json");
     const hints = quarantineFiles(directory, ["hints"], "stale", Date.parse("2026-01-02T03:04:05.678Z"));

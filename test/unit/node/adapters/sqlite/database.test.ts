@@ -17,7 +17,6 @@ import { GroupCommit } from "../../../../../node/core/storage/writer/group-commi
 import { PipePair } from "../../core/storage/pipe-pair.ts";
 import { countingRandom, keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { flipBit, listPages } from "../../../../support/real/flip-bit.ts";
-import { MemoryLogFile } from "../../../../support/virtual/world/simulated-log-file.ts";
 
 const cacheBytes = 1 << 20;
 const random = countingRandom(9_000);
@@ -286,7 +285,6 @@ describe("SqliteDatabase", () => {
     const clock = { monotonicMs: () => 0, wallMs: () => 0 };
     const limits = { maxSiblings: 9, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
     const engine = new GroupCommit({
-      log: new MemoryLogFile(),
       data,
       hints: data,
       pipe: pipe.worker,

@@ -4,27 +4,20 @@ import { join } from "node:path";
 import { expect } from "chai";
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
 import { SqliteDatabase } from "../../../../../node/adapters/sqlite/database.ts";
-import { DiskLogFile } from "../../../../../node/adapters/sqlite/log-file.ts";
 import { encodeUtf8 } from "../../../../../node/core/codec/bytes.ts";
-import type { Database, LogFile, StoredRow } from "../../../../../node/core/ports/database.ts";
+import type { Database, StoredRow } from "../../../../../node/core/ports/database.ts";
 import { positionOf } from "../../../../../node/core/ring/ring.ts";
 import { lossMarker, placeholder } from "../../../../../node/core/storage/rows.ts";
 import { toStoredName } from "../../../../../node/core/version/item-name.ts";
 import { keyNamed, OWNER_A, OWNER_B, writeOf } from "../../../../support/virtual/sample-writes.ts";
 import { ImmediateDatabase } from "../../../../support/virtual/world/immediate-database.ts";
-import { MemoryLogFile } from "../../../../support/virtual/world/simulated-log-file.ts";
 import { recordAt } from "../../core/storage/placed-records.ts";
 import { StoreHarness } from "../../core/storage/store-harness.ts";
 
 /** The simulator's findings hold for real nodes only if both implementations of a port behave alike. */
 
-interface Ports {
-  readonly database: Database;
-  readonly log: LogFile;
-}
-
-const IMPLEMENTATIONS: Readonly<Record<string, (cleanup: DisposableStack) => Ports>> = {
-  "SQLite and a real file": (cleanup) => {
+const IMPLEMENTATIONS: Readonly<Record<string, (cleanup: DisposableStack) => Database>> = {
+  SQLite: (cleanup) => {
     const directory = cleanup.adopt(mkdtempSync(join(tmpdir(), "dynamokv-ports-")), (path) =>
       rmSync(path, { recursive: true }),
     );
@@ -34,10 +27,9 @@ const IMPLEMENTATIONS: Readonly<Record<string, (cleanup: DisposableStack) => Por
       cacheBytes: 1 << 20,
     });
     cleanup.defer(() => database.close());
-    const log = cleanup.adopt(new DiskLogFile(join(directory, "data.db-log")), (file) => file.close());
-    return { database, log };
+    return database;
   },
-  "the simulator": () => ({ database: new ImmediateDatabase(), log: new MemoryLogFile() }),
+  "the simulator": () => new ImmediateDatabase(),
 };
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values);
@@ -55,11 +47,10 @@ for (const [implementation, open] of Object.entries(IMPLEMENTATIONS))
   describe(`the storage ports on ${implementation}`, () => {
     let cleanup: DisposableStack;
     let database: Database;
-    let log: LogFile;
 
     beforeEach(() => {
       cleanup = new DisposableStack();
-      ({ database, log } = open(cleanup));
+      database = open(cleanup);
     });
 
     afterEach(() => cleanup.dispose());
@@ -93,7 +84,7 @@ for (const [implementation, open] of Object.entries(IMPLEMENTATIONS))
       });
 
       it("swaps only a row with the base digest, which keeps its actor unless it gets another", async () => {
-        const harness = new StoreHarness({ data: database, log });
+        const harness = new StoreHarness({ data: database });
         const put = async (text: string): Promise<StoredRow> => {
           await harness.until(harness.store.coordinate(writeOf("k", text)).durable);
           return database.read(keyNamed("k").position)!;
@@ -158,7 +149,7 @@ for (const [implementation, open] of Object.entries(IMPLEMENTATIONS))
       });
 
       it("lists the items that are not deleted, in both directions, and counts tombstones", async () => {
-        const harness = new StoreHarness({ data: database, log });
+        const harness = new StoreHarness({ data: database });
         const names = [1, 2, 3, 4].map((sort) =>
           toStoredName({ bucket: encodeUtf8("mail"), key: encodeUtf8("inbox"), sort: bytes(sort) }),
         );
@@ -333,15 +324,6 @@ for (const [implementation, open] of Object.entries(IMPLEMENTATIONS))
         expect(bucketIndex.atOrAfter(bytes(1))).to.deep.equal(rows[2]);
         commit(() => bucketIndex.clear());
         expect(bucketIndex.atOrAfter(bytes())).to.equal(undefined);
-      });
-    });
-
-    describe("LogFile", () => {
-      it("overwrites in place, never shrinks, and reads a gap as zeros", () => {
-        expect([...log.read()]).to.deep.equal([]);
-        log.writeAndSync(3, bytes(1, 2, 3));
-        log.writeAndSync(2, bytes(8, 9));
-        expect([...log.read()]).to.deep.equal([0, 0, 8, 9, 2, 3]);
       });
     });
   });

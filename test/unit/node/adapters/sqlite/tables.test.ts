@@ -160,8 +160,6 @@ describe("SqliteDatabase Merkle tree", () => {
       if (position[15]! % 8 === 0) await other.harness.run();
     }
     await other.harness.run();
-    // A read of the tree has the commit log applied first.
-    await other.harness.until(other.harness.store.partitionRoots(1));
     expect(readStoredTree(other.data, 256)).to.deep.equal(readStoredTree(data, 256));
     other.harness.store.coordinate(writeOf("key-7", "another value"));
     await other.harness.run();

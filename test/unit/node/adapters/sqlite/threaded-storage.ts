@@ -30,20 +30,24 @@ export function threadedStorage() {
     rmSync(dataDir, { recursive: true });
   });
 
+  const options: Omit<StorageOptions, "dataDir"> = {
+    // Each thread takes about 100 ms of CPU time to start.
+    readers: 1,
+    limits: { maxSiblings: 100, maxRecordBytes: 16 * MEBIBYTE, maxHintBytes: 64 * MEBIBYTE },
+    clock: wallClock,
+    timers: nodeTimers,
+    observer: { event: (event) => void events.push(event) },
+    onFatal: (error) => {
+      throw error;
+    },
+    ballastBytes: MEBIBYTE,
+    minFreeBytes: 0,
+  };
+
   async function start(overrides: Partial<StorageOptions> = {}): Promise<Storage> {
     const storage = await startStorage({
       dataDir,
-      // Each thread takes about 100 ms of CPU time to start.
-      readers: 1,
-      limits: { maxSiblings: 100, maxRecordBytes: 16 * MEBIBYTE, maxHintBytes: 64 * MEBIBYTE },
-      clock: wallClock,
-      timers: nodeTimers,
-      observer: { event: (event) => void events.push(event) },
-      onFatal: (error) => {
-        throw error;
-      },
-      ballastBytes: MEBIBYTE,
-      minFreeBytes: 0,
+      ...options,
       ...overrides,
     });
     open.push(storage);
@@ -55,7 +59,7 @@ export function threadedStorage() {
     await storage.close();
   }
 
-  return { start, stop, dataDir: () => dataDir, events: () => events };
+  return { start, stop, options, dataDir: () => dataDir, events: () => events };
 }
 
 export async function put(storage: Storage, name: string, text: string, overrides = {}) {

@@ -40,7 +40,6 @@ const batch = {
   hintBytes: undefined,
   error: undefined,
   newActorPrefix: undefined,
-  isLogApplied: true,
   at: { storeId: "00000000000000aa", runId: "00000000000000bb", sequence: 7 },
 };
 

@@ -11,7 +11,6 @@ import { scaled } from "../../../../support/property-defaults.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import { PipePair } from "./pipe-pair.ts";
 import { countingRandom, keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
-import { MemoryLogFile } from "../../../../support/virtual/world/simulated-log-file.ts";
 
 const random = countingRandom(1_000_000);
 const limits = { maxSiblings: 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
@@ -30,7 +29,6 @@ class Process {
     const readers = [new PipePair().main];
     const observer = { event: () => undefined };
     this.engine = new GroupCommit({
-      log: new MemoryLogFile(),
       data,
       hints,
       pipe: this.#pipe.worker,

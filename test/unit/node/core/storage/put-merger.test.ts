@@ -11,7 +11,6 @@ import { decodeRecord } from "../../../../../node/core/version/codec.ts";
 import { toGcCandidate } from "../../../../../node/core/version/gc.ts";
 import type { Dot } from "../../../../../node/core/version/vector-clock.ts";
 import { keyNamed, writeOf } from "../../../../support/virtual/sample-writes.ts";
-import { MemoryLogFile } from "../../../../support/virtual/world/simulated-log-file.ts";
 import { MemoryDatabase } from "./memory-database.ts";
 import { StoreHarness } from "./store-harness.ts";
 
@@ -20,14 +19,12 @@ describe("a put whose row the main thread has", () => {
   let directory: string;
   let file: SqliteDatabase;
   let data: Database;
-  let log: MemoryLogFile;
   let node: StoreHarness;
   let cache: RecordCache;
 
   async function start<T extends Database>(database: T) {
     data = database;
-    log = new MemoryLogFile();
-    node = new StoreHarness({ data, log, maxSiblings: 2 });
+    node = new StoreHarness({ data, maxSiblings: 2 });
     cache = new RecordCache(node.store, 1 << 20);
     await node.until(cache.coordinate(writeOf("other", "")).durable);
     return database;
@@ -38,7 +35,6 @@ describe("a put whose row the main thread has", () => {
     const seen = data.read(key.position) && { seen: stored().vectorClock };
     return writeOf("k", text, seen);
   };
-  /** The delete of a value is always a transaction. */
   const remove = () => ({ ...overwrite(""), tombstone: true });
   const read = (fields = {}) => node.until(cache.read({ ...key, want: "record", ...fields }));
   const readForPut = () => read({ omitsValues: true });
@@ -47,8 +43,6 @@ describe("a put whose row the main thread has", () => {
     const { merged, durable } = cache.coordinate(write);
     const early = await Promise.race([merged, Promise.resolve()]);
     const [outcome, result] = [await node.until(durable), await merged];
-    // A repair's read has the commit log applied first.
-    await node.until(node.store.digestsAt([]));
     if (result.kind !== "ok") throw new Error(result.kind);
     return { ...result, outcome, isEarly: early !== undefined };
   }
@@ -168,25 +162,13 @@ describe("a put whose row the main thread has", () => {
     expect(new Set(dots).size).to.equal(dots.length);
   });
 
-  it("does not repeat the dot of a write whose commit has failed", async () => {
+  it("does not repeat the dot of a put whose commit has failed", async () => {
     const memory = await start(new MemoryDatabase());
     await put(overwrite("a"));
     await readForPut();
     memory.failNext = { at: "commit", error: new DatabaseError("io_error", "the disk has failed") };
-    const failed = await put(remove());
-    await node.until(cache.coordinate(writeOf("other", "")).durable);
-    await readForPut();
-    const next = await put(overwrite("b"));
-    expect([failed.isEarly, failed.outcome.kind, next.isEarly]).to.deep.equal([true, "failed", true]);
-    expect(dotName(next)).to.not.equal(dotName(failed));
-  });
-
-  it("does not repeat the dot of a put that the commit log has failed to take", async () => {
-    await put(overwrite("a"));
-    await readForPut();
-    log.failure = new DatabaseError("io_error", "the disk has failed");
     const failed = await put(overwrite("sent to the peers"));
-    log.failure = undefined;
+    await node.until(cache.coordinate(writeOf("other", "")).durable);
     await readForPut();
     const next = await put(overwrite("b"));
     expect([failed.isEarly, failed.outcome.kind, next.isEarly]).to.deep.equal([true, "failed", true]);

@@ -1,5 +1,5 @@
 import { md5Digester } from "../../../../../node/adapters/runtime.ts";
-import type { Database, LogFile } from "../../../../../node/core/ports/database.ts";
+import type { Database } from "../../../../../node/core/ports/database.ts";
 import type { CoreEvent } from "../../../../../node/core/ports/events.ts";
 import type { Clock } from "../../../../../node/core/ports/runtime.ts";
 import { StoreClient } from "../../../../../node/core/storage/client.ts";
@@ -8,7 +8,6 @@ import { GroupCommit } from "../../../../../node/core/storage/writer/group-commi
 import { MemoryDatabase } from "./memory-database.ts";
 import { PipePair } from "./pipe-pair.ts";
 import { countingRandom } from "../../../../support/virtual/sample-writes.ts";
-import { MemoryLogFile } from "../../../../support/virtual/world/simulated-log-file.ts";
 
 const random = countingRandom(3_000_000);
 const stoppedClock = { monotonicMs: () => 0, wallMs: () => 0 };
@@ -21,7 +20,6 @@ export interface StoreHarnessDeps {
   /** Likewise for hints. Defaults to an in-memory database. */
   readonly hints?: Database;
   readonly readerHints?: Database;
-  readonly log?: LogFile;
   readonly changesPerFold?: number;
   readonly clock?: Clock;
   readonly maxSiblings?: number;
@@ -40,11 +38,11 @@ export class StoreHarness {
 
   constructor(deps: StoreHarnessDeps) {
     const { data, readerData = data, changesPerFold = 3, clock = stoppedClock } = deps;
-    const { hints = new MemoryDatabase(), readerHints = hints, log = new MemoryLogFile() } = deps;
+    const { hints = new MemoryDatabase(), readerHints = hints } = deps;
     const limits = { maxSiblings: deps.maxSiblings ?? 1_000, maxRecordBytes: 1 << 20, maxHintBytes: 1 << 30 };
     const timers = { after: () => () => undefined, soon: (run: () => void) => queueMicrotask(run) };
     const shared = { hash: md5Digester, clock };
-    const writerDeps = { data, hints, log, pipe: this.#writer.worker, random, limits, changesPerFold };
+    const writerDeps = { data, hints, pipe: this.#writer.worker, random, limits, changesPerFold };
     this.engine = new GroupCommit({ ...shared, ...writerDeps });
     const reader = new ReplicaReader({
       ...shared,

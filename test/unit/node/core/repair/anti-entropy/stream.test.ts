@@ -53,8 +53,6 @@ describe("the stream of records to an empty node", () => {
       ringVersion: b.core.ring.current()!,
       body: { ...b.row("replicated")!, hintFor: [] },
     });
-    // This has the commit log applied, for which the exchanges would otherwise wait.
-    await cluster.run(a.store.digestsAt([]));
     const resume = a.stallWriter();
     const exchanges = Promise.all([exchange(b, [0, 1, 2, 3]), exchange(c, [4, 5, 6, 7])]);
     // A batch yields to earlier writes for a second. After that, only the queue of batches holds back the second stream.

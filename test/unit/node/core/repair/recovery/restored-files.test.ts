@@ -4,13 +4,12 @@ import { RING_VOTE, toVoteRequest } from "../../../../../../node/core/reconfig/m
 import { baseRingOf } from "../../../../../../node/core/reconfig/paxos.ts";
 import { KeyClient, startNodes } from "../../../../../support/virtual/key-client.ts";
 import { nodeId } from "../../../../../support/virtual/ring-fixtures.ts";
-import { keyNamed } from "../../../../../support/virtual/sample-writes.ts";
-import { emptyFile, toRowKey } from "../../../../../support/virtual/world/simulated-disk.ts";
+import { emptyFile } from "../../../../../support/virtual/world/simulated-disk.ts";
 
 type VolumeFile = "data" | "hints" | "ring" | "acknowledgments";
 const VOLUME: readonly VolumeFile[] = ["data", "hints", "ring", "acknowledgments"];
 
-/** Copies these files of the node, and returns the function that restores them. "data" includes the commit log. */
+/** Copies these files of the node, and returns the function that restores them. */
 function copyFiles({ disk }: TestNode, files: readonly VolumeFile[]): () => void {
   const [data, hints, { ring, acknowledgments }] = [disk.data.snapshot(), disk.hints.snapshot(), disk];
   return () => {
@@ -43,7 +42,6 @@ describe("a node with files from before a delete", () => {
     for (let round = 0; round < 3; round++) {
       const parts = node.quarantined.splice(0).flat();
       await node.restart(() => {
-        node.disk.data.damagedRows.clear();
         if (parts.includes("data")) node.disk.data.restore(emptyFile);
         if (parts.includes("hints")) node.disk.hints.restore(emptyFile);
         if (parts.includes("ring")) node.disk.ring = undefined;
@@ -54,23 +52,19 @@ describe("a node with files from before a delete", () => {
   }
 
   for (const files of [["data"] as const, VOLUME])
-    for (const isOnlyKey of [false, true])
-      for (const isFailing of [false, true]) {
-        const name = `${files.join(", ")}${isOnlyKey ? "; no other key" : ""}${isFailing ? "; data.db fails" : ""}`;
-        it(`does not bring back a put that was acknowledged just before the copy: ${name}`, async () => {
-          if (!isOnlyKey) await new KeyClient(cluster, "carts", "other").write({ text: "other" });
-          await cluster.run(client.send({ text: "deleted" }));
-          await cluster.until(() => node.values("k").length > 0, 1_000);
-          const restore = copyFiles(node, files);
-          await deleteAndCollect();
-          await node.restart(() => {
-            restore();
-            if (isFailing) node.disk.data.damagedRows.add(toRowKey(keyNamed("k").position));
-          });
-          await cluster.advance(10_000);
-          await expectStillDeleted();
-        });
-      }
+    for (const isOnlyKey of [false, true]) {
+      const name = `${files.join(", ")}${isOnlyKey ? "; no other key" : ""}`;
+      it(`does not bring back a put that was acknowledged just before the copy: ${name}`, async () => {
+        if (!isOnlyKey) await new KeyClient(cluster, "carts", "other").write({ text: "other" });
+        await cluster.run(client.send({ text: "deleted" }));
+        await cluster.until(() => node.values("k").length > 0, 1_000);
+        const restore = copyFiles(node, files);
+        await deleteAndCollect();
+        await node.restart(restore);
+        await cluster.advance(10_000);
+        await expectStillDeleted();
+      });
+    }
 
   it("does not bring back a value that it held as a hint for a former member", async () => {
     await node.put("k", "deleted", { hintFor: [nodeId(7)] });

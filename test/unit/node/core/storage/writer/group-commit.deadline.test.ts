@@ -6,7 +6,6 @@ import { GroupCommit } from "../../../../../../node/core/storage/writer/group-co
 import { MemoryDatabase } from "../memory-database.ts";
 import { PipePair } from "../pipe-pair.ts";
 import { countingRandom, writeOf } from "../../../../../support/virtual/sample-writes.ts";
-import { MemoryLogFile } from "../../../../../support/virtual/world/simulated-log-file.ts";
 
 describe("GroupCommit: writes with a start deadline", () => {
   it("starts no write after its deadline, even if the deadline passed while the transaction was opening", () => {
@@ -19,7 +18,6 @@ describe("GroupCommit: writes with a start deadline", () => {
     }
     const [pipe, data] = [new PipePair(), new SlowDatabase()];
     const engine = new GroupCommit({
-      log: new MemoryLogFile(),
       data,
       hints: new MemoryDatabase(),
       pipe: pipe.worker,

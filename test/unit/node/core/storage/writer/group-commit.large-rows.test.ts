@@ -10,14 +10,12 @@ import { GroupCommit } from "../../../../../../node/core/storage/writer/group-co
 import { MemoryDatabase } from "../memory-database.ts";
 import { PipePair } from "../pipe-pair.ts";
 import { countingRandom, writeOf } from "../../../../../support/virtual/sample-writes.ts";
-import { MemoryLogFile } from "../../../../../support/virtual/world/simulated-log-file.ts";
 
 describe("GroupCommit: small puts to keys with large siblings", () => {
   /** Returns the batches of eight small puts to keys with 800 KB each. */
   function putBesideLargeSiblings(monotonicMs: () => number) {
     const pipe = new PipePair();
     const engine = new GroupCommit({
-      log: new MemoryLogFile(),
       data: new MemoryDatabase(),
       hints: new MemoryDatabase(),
       pipe: pipe.worker,

@@ -22,7 +22,6 @@ import {
   writeOf,
 } from "../../../../../support/virtual/sample-writes.ts";
 import { StoreHarness } from "../store-harness.ts";
-import { MemoryLogFile } from "../../../../../support/virtual/world/simulated-log-file.ts";
 
 const limits = { maxSiblings: 100, maxRecordBytes: 1 << 20 };
 const random = countingRandom();
@@ -40,7 +39,6 @@ class Writer {
     this.hints = hints;
     const clock = { monotonicMs: () => 0, wallMs: () => 0 };
     this.engine = new GroupCommit({
-      log: new MemoryLogFile(),
       data,
       hints,
       pipe: this.pipe.worker,
