@@ -75,10 +75,14 @@ export function retryWrite<T>(write: (attempt: Attempt) => Promise<T>): Promise<
 export async function retryBatch(
   client: DynamoClient,
   operations: readonly BatchOperation[],
-  { isResult, ...options }: BatchOptions & { readonly isResult?: (error: DynamoError) => boolean } = {},
+  {
+    isResult,
+    requestId = randomUUID(),
+    ...options
+  }: BatchOptions & { readonly isResult?: (error: DynamoError) => boolean } = {},
 ): Promise<Map<BatchOperation, BatchResult>> {
   const completed = new Map<BatchOperation, BatchResult>();
-  let attempt: Attempt = { requestId: randomUUID(), attempt: 1 };
+  let attempt: Attempt = { requestId, attempt: 1 };
   while (completed.size < operations.length)
     await withRetries(async () => {
       const pending = operations.filter((operation) => !completed.has(operation));

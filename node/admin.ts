@@ -3,7 +3,7 @@ import type { Log } from "../common/log.ts";
 import { memoryLimitBytes } from "../common/heap.ts";
 import { writeIdentity } from "./adapters/node-identity.ts";
 import type { PeerTransport } from "./adapters/peers/transport.ts";
-import type { KeyedHash, ScopedTimers } from "./adapters/runtime.ts";
+import { type KeyedHash, type ScopedTimers, wallClock } from "./adapters/runtime.ts";
 import type { ClusterSecret } from "./adapters/secret.ts";
 import { quarantineRecords } from "./adapters/sqlite/record-quarantine.ts";
 import type { Storage } from "./adapters/sqlite/threads.ts";
@@ -16,7 +16,8 @@ import type { NodeSettings } from "./core/settings.ts";
 import { ClusterView } from "./http/admin/cluster.ts";
 import { RingAdmin } from "./http/admin/ring.ts";
 import { NodeAdmin } from "./http/admin/node-admin.ts";
-import { NodeStatus, type StatusDeps } from "./http/admin/status.ts";
+import { knownNames, NodeStatus, type StatusDeps } from "./http/admin/status.ts";
+import { Delays } from "./server/delays.ts";
 import { RequestMonitor } from "./server/request-monitor.ts";
 
 /** Wires the components of a running node into the objects behind the admin API. */
@@ -139,13 +140,15 @@ export function createNodeStatus(
 }
 
 export function createRequestMonitor(
-  { self, node }: NodeComponents,
+  { self, node, transport, storage, timers }: NodeComponents,
   status: NodeStatus,
   options: { readonly log: Log; readonly slowRequestMs: number },
 ): RequestMonitor {
   return new RequestMonitor({
     ...options,
     self: self.id,
+    delays: new Delays({ clock: wallClock, timers, disk: storage.store }),
+    names: () => knownNames({ self, directory: transport, membership: node.membership }),
     locate: (key) => {
       const list = status.preferenceList(key);
       const owners = list?.owners.map(({ id }) => id as NodeId) ?? [];

@@ -1,8 +1,9 @@
+import { randomUUID } from "node:crypto";
 import type { Command } from "commander";
 import { callAnyMember } from "../../client/admin.ts";
 import type { BatchOperation, DynamoClient } from "../../client/client.ts";
 import type { BucketKey, Page, ScanOptions } from "../../client/options.ts";
-import { bucketKind } from "../../common/api/http.ts";
+import { bucketKind, FLUSH_REQUEST_PREFIX } from "../../common/api/http.ts";
 import { fetchQuorums, PageReader, settleHints } from "../backup/completeness.ts";
 import { initialCursors, scanProgress, scanSegments } from "../export/export.ts";
 import { globalOptions, type GlobalOptions, openAdmins, openClient } from "../global-options.ts";
@@ -130,7 +131,10 @@ async function deleteAll(client: DynamoClient, found: readonly Found[]): Promise
     ...(sort !== undefined && { sort }),
     ...(context !== undefined && { context }),
   }));
-  while (pending.length > 0) await retryBatch(client, pending.splice(0, BATCH_KEYS));
+  while (pending.length > 0)
+    await retryBatch(client, pending.splice(0, BATCH_KEYS), {
+      requestId: FLUSH_REQUEST_PREFIX + randomUUID(),
+    });
 }
 
 const clearHelp = `${SCAN_COST_HELP}

@@ -22,6 +22,8 @@ export function adminToken(secretKey: Uint8Array): string {
  * as this user, so they need nothing but the cluster secret.
  */
 export const CLUSTER_USER = "cluster";
+/** Not a valid user name, so admission control counts the holders of tokens separately from every client. */
+export const TOKEN_HOLDER = "(console)";
 const CLUSTER_USER_LABEL = "dynamokv user cluster";
 
 /** Derives the password of CLUSTER_USER from one key of the cluster secret, as 43 base64url characters. */

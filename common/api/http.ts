@@ -91,6 +91,8 @@ export const MAX_CHANGES_SECONDS = 2_592_000;
 
 /** A request ID consists of the characters 0x21 to 0x7e. */
 export const MAX_REQUEST_ID_LENGTH = 64;
+/** Deletes whose request ID starts with this are audited however few they are. */
+export const FLUSH_REQUEST_PREFIX = "flush-";
 
 export const MAX_UPDATE_OPERATIONS = 100;
 /** Equals MAX_PATH_NAMES in node/core/version/document.ts. */

@@ -54,6 +54,10 @@ export class PlainContext extends RequestContext<IncomingMessage> {
     return this.#connection.lastActiveMs - this.#connection.rejectedMs < REJECTION_INTERVAL_MS;
   }
 
+  protected override get isNewConnection(): boolean {
+    return this.#connection.isNew;
+  }
+
   protected get exceedsConnectionLimit(): boolean {
     return this.#connection.pipeline.length > this.deps.limits.maxPipelinedRequests;
   }

@@ -26,6 +26,7 @@ export type Chunk = Uint8Array | string;
 
 /** Shared by all requests on one port. */
 export interface RequestContextDeps {
+  readonly listener: "client" | "admin";
   readonly executor: Executor;
   readonly admission: Admission;
   readonly limits: HttpLimits;
@@ -71,6 +72,9 @@ export abstract class RequestContext<Request extends KvRequest = KvRequest> {
   /** See `Caller`. */
   protected abstract readonly isGone: IsGone;
   protected abstract get alwaysWaits(): boolean;
+  protected get isNewConnection(): boolean {
+    return false;
+  }
   protected abstract get exceedsConnectionLimit(): boolean;
 
   /**
@@ -109,10 +113,22 @@ export abstract class RequestContext<Request extends KvRequest = KvRequest> {
    * @throws HttpError if the connection has too many requests.
    */
   admit(head: RequestHead, principal: Caller["principal"], bytes: number): HttpCaller | undefined {
-    const { requestId, request, isGone, alwaysWaits } = this;
+    const { requestId, request, isGone, alwaysWaits, isNewConnection } = this;
     const reservation = this.openReservation(principal.name);
     const { headers } = request;
-    const caller = { principal, bytes, reservation, isGone, requestId, alwaysWaits, headers };
+    const [{ listener }, remote] = [this.deps, request.socket.remoteAddress];
+    const caller = {
+      principal,
+      bytes,
+      reservation,
+      isGone,
+      requestId,
+      alwaysWaits,
+      headers,
+      listener,
+      remote,
+      isNewConnection,
+    };
     this.#head = head;
     this.#caller = caller;
     if (this.exceedsConnectionLimit) throw this.shed("pipeline");

@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
-import { MAX_KEY_BYTES } from "../../common/api/http.ts";
+import { FLUSH_REQUEST_PREFIX, MAX_KEY_BYTES } from "../../common/api/http.ts";
 import type { OperationOutcomes } from "../core/coordinator/conditional/conditional-request.ts";
 import {
   type ClientKeyOperation,
@@ -15,11 +15,10 @@ import type {
   ScannedRecord,
   RequestOptions,
   GetRequest,
-  IsGone,
 } from "../core/coordinator/types.ts";
 import type { Admission } from "../core/requests/admission.ts";
 import type { Executor } from "../core/requests/executor.ts";
-import type { Request, Result } from "../core/requests/operations.ts";
+import type { Caller, Request, Result } from "../core/requests/operations.ts";
 import type { VisibleSibling } from "../core/version/kind.ts";
 import type { Reservation } from "../core/memory-budget.ts";
 import { REDIS_DATABASES, redisBucket } from "../core/ring/ring.ts";
@@ -77,6 +76,8 @@ export interface KeyPage {
   readonly hasGap: boolean;
 }
 
+type Client = Pick<Caller, "isGone" | "remote">;
+
 /** The bucket of each database. */
 export const BUCKETS: readonly Buffer[] = Array.from({ length: REDIS_DATABASES }, (_, database) =>
   Buffer.from(redisBucket(database)),
@@ -103,12 +104,12 @@ export class Keyspace {
   readonly #database: number;
   readonly #bucket: Uint8Array;
   readonly user: string;
-  readonly #isGone: IsGone | undefined;
+  readonly #client: Client;
   readonly #reservations: Reservation[] = [];
   #replyReservation: Reservation | undefined;
 
-  constructor(node: RedisBackend, database: number, user: string, isGone?: IsGone) {
-    this.#isGone = isGone;
+  constructor(node: RedisBackend, database: number, user: string, client: Client = {}) {
+    this.#client = client;
     this.node = node;
     this.user = user;
     this.#database = database;
@@ -130,7 +131,7 @@ export class Keyspace {
 
   /** Runs a step whose values are not part of the reply, and releases its memory as soon as it finishes. */
   async withScope<T>(step: (scoped: Keyspace) => Promise<T>, database = this.#database): Promise<T> {
-    const scoped = new Keyspace(this.node, database, this.user, this.#isGone);
+    const scoped = new Keyspace(this.node, database, this.user, this.#client);
     try {
       return await step(scoped);
     } finally {
@@ -167,10 +168,11 @@ export class Keyspace {
     return siblings[0];
   }
 
-  /** Deletes a key that a scan returned, along with whatever was written to it since. */
+  /** Deletes a key that the scan of a flush returned, along with whatever was written to it since. */
   async remove(key: Uint8Array, timeoutMs: number): Promise<void> {
     const fields = this.#fields(key, performance.now() + timeoutMs);
-    await this.#execute({ op: "conditional", operations: [{ kind: "delete" }], ...fields });
+    const requestId = FLUSH_REQUEST_PREFIX + fields.requestId;
+    await this.#execute({ op: "conditional", operations: [{ kind: "delete" }], ...fields, requestId });
   }
 
   /** Writes `content`, or deletes the key if it is undefined. Returns the new ETag, or undefined if the precondition does not hold. */
@@ -273,7 +275,9 @@ export class Keyspace {
       bytes,
       reservation,
       requestId: request.requestId,
-      isGone: this.#isGone,
+      listener: "redis",
+      remote: this.#client.remote,
+      isGone: this.#client.isGone,
       alwaysWaits: true,
       needsFullTimeout: isNonIdempotent,
     });

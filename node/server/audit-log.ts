@@ -1,7 +1,7 @@
 import { type Log, pluralize } from "../../common/log.ts";
 
 /**
- * The audit log: administrative actions and failed authentications, as lines with `"audit": true` in the node's
+ * The audit log: administrative actions, failed authentications and mass deletes, as lines with `"audit": true` in the node's
  * log. docs/security.md#the-audit-log describes the fields.
  *
  * Invariant: an administrator's entries are never rate-limited. All others are, because anyone who reaches a
@@ -29,6 +29,20 @@ export interface AuditedRequest extends AuditSubject {
   readonly status: number | undefined;
   readonly requestId: string | undefined;
   readonly details: object | undefined;
+}
+
+/** Many deletes of one user in one bucket (mass-deletes.ts). */
+export interface MassDelete extends Pick<AuditSubject, "user" | "remote"> {
+  readonly listener: AuditSubject["listener"] | undefined;
+  /** The addresses that have sent fewer of the deletes than `remote`. */
+  readonly otherRemotes: readonly (string | undefined)[] | undefined;
+  /** Percent-encoded. Undefined for several buckets. */
+  readonly bucket: string | undefined;
+  readonly deletes: number;
+  readonly cause: "flush" | undefined;
+  /** Cluster times in ISO 8601. */
+  readonly firstDeleteAt: string;
+  readonly lastDeleteAt: string;
 }
 
 const WINDOW_MS = 60_000;
@@ -68,6 +82,15 @@ export class AuditLog {
     this.#log({ level, event: "admin_request", message, audit: true, outcome, ...entry });
   }
 
+  /** These have limits of their own, so that other entries cannot crowd them out. */
+  keysDeleted(entry: MassDelete): void {
+    const { user = "an anonymous client", remote = "an unknown address", bucket, deletes } = entry;
+    if (!this.#admit({ user: `${user} (deletes)`, remote })) return;
+    const place = bucket === undefined ? "several buckets" : `bucket ${bucket}`;
+    const message = `${user} from ${remote} deleted ${pluralize(deletes, "key")} in ${place}`;
+    this.#log({ level: "info", event: "keys_deleted", message, audit: true, ...entry });
+  }
+
   /** Ends the current window and reports the entries that it dropped. Call this at shutdown too. */
   flush(): void {
     if (this.#dropped > 0) {
@@ -91,7 +114,7 @@ export class AuditLog {
   }
 
   /** Only a source with a logged entry is remembered, so the limits bound memory too. */
-  #admit({ user, remote = "unknown" }: AuditSubject): boolean {
+  #admit({ user, remote = "unknown" }: Pick<AuditSubject, "user" | "remote">): boolean {
     this.#windowTimer ??= setTimeout(() => this.flush(), WINDOW_MS).unref();
     const source = user === undefined ? remote : `user ${user}`;
     const counts = this.#sources.get(source) ?? { logged: 0, dropped: 0 };

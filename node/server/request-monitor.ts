@@ -1,3 +1,4 @@
+import type { NodeNames } from "../../common/format.ts";
 import { type Log, pluralize } from "../../common/log.ts";
 import { percentEncode } from "../core/codec/bytes.ts";
 import type { BucketKey, RequestErrorCode } from "../core/coordinator/types.ts";
@@ -11,6 +12,8 @@ import {
   type RequestHead,
   type Result,
 } from "../core/requests/operations.ts";
+import type { Delays } from "./delays.ts";
+import { explainTime, type Part } from "./request-times.ts";
 
 /**
  * Shows an operator which requests are slow or fail, and which keys, buckets and users cause the load. It sees every
@@ -33,6 +36,8 @@ interface MonitorDeps {
   readonly log: Log;
   readonly self: NodeId;
   readonly slowRequestMs: number;
+  readonly delays: Delays;
+  readonly names: () => Pick<NodeNames, "of">;
   /** The key's position in hex, and its owners that are considered down. Undefined without a ring. */
   readonly locate: (key: BucketKey) => { position: string; downOwners: readonly string[] } | undefined;
 }
@@ -51,6 +56,9 @@ const UNAVAILABLE: ReadonlySet<RequestErrorCode> = new Set([
 const MAX_LINES = 9;
 /** After this many lines, each user gets at most one of each event, so that a noisy user cannot hide the others. */
 const MAX_LINES_OF_ANY_USER = 5;
+/** A stall delays all requests at once, so the omitted ones are listed by their trace IDs: 9 KiB a line. */
+const TRACE_IDS_PER_LINE = 250;
+const MAX_TRACE_IDS = 4 * TRACE_IDS_PER_LINE;
 const MAX_CONCURRENT_COUNTS = 4;
 
 export class RequestMonitor {
@@ -59,6 +67,7 @@ export class RequestMonitor {
   /** The event and the user of each line in the current second. */
   #logged: string[] = [];
   #omitted = 0;
+  readonly #omittedTraces = new Set<string>();
 
   constructor(deps: MonitorDeps) {
     this.#deps = deps;
@@ -68,10 +77,18 @@ export class RequestMonitor {
     const hasFailed = outcome.result?.kind === "failed" && UNAVAILABLE.has(outcome.result.code);
     for (const counter of this.#counters)
       counter.add(request, caller, sizeOf(caller, outcome.result), hasFailed);
+    const stalledBeforeMs = this.#deps.delays.stalledBeforeMs(
+      outcome.arrivedMs,
+      caller.isNewConnection === true,
+    );
     // A scan is throttled on purpose.
-    const isSlow = outcome.durationMs > this.#deps.slowRequestMs && request.op !== "scan";
-    if ((hasFailed || isSlow) && this.#mayLog(sourceOf(caller.principal.name, hasFailed)))
-      this.#log(request, caller, outcome, hasFailed);
+    const isSlow = stalledBeforeMs + outcome.durationMs > this.#deps.slowRequestMs && request.op !== "scan";
+    if (!hasFailed && !isSlow) return;
+    if (this.#mayLog(sourceOf(caller.principal.name, hasFailed)))
+      return this.#log(request, caller, outcome, { hasFailed, stalledBeforeMs });
+    this.#omitted += 1;
+    const traceId = this.#omittedTraces.size < MAX_TRACE_IDS ? traceIdOf(caller) : undefined;
+    if (traceId !== undefined) this.#omittedTraces.add(traceId);
   }
 
   /** Counts the requests that finish in the next `seconds`. Resolves to undefined if too many callers do so already. */
@@ -86,10 +103,8 @@ export class RequestMonitor {
 
   #mayLog(source: string): boolean {
     const logged = this.#logged;
-    if (logged.length >= MAX_LINES || (logged.length >= MAX_LINES_OF_ANY_USER && logged.includes(source))) {
-      this.#omitted += 1;
+    if (logged.length >= MAX_LINES || (logged.length >= MAX_LINES_OF_ANY_USER && logged.includes(source)))
       return false;
-    }
     if (this.#logged.push(source) === 1) setTimeout(() => this.#endSecond(), 1_000).unref();
     return true;
   }
@@ -101,33 +116,45 @@ export class RequestMonitor {
     if (requests === 0) return;
     const message = `omitted the lines of ${pluralize(requests, "slow or failed request")} in the last second`;
     this.#deps.log({ level: "info", event: "requests_omitted", message, action: TOP_ACTION, requests });
+    for (const all = [...this.#omittedTraces]; all.length > 0;) {
+      const traceIds = all.splice(0, TRACE_IDS_PER_LINE);
+      const text = "these traces had a slow or failed request in the last second, whose line was omitted";
+      this.#deps.log({ level: "info", event: "traces_omitted", message: text, traceIds });
+    }
+    this.#omittedTraces.clear();
   }
 
   /** A key can be a session ID, so the line has only its position, which is a hash. */
   #log(
     request: RequestHead,
     caller: Caller,
-    { result, trace, queuedMs, durationMs }: RequestOutcome,
-    hasFailed: boolean,
+    outcome: RequestOutcome,
+    { hasFailed, stalledBeforeMs }: { readonly hasFailed: boolean; readonly stalledBeforeMs: number },
   ): void {
-    const { log, self, locate } = this.#deps;
+    const { log, self, locate, delays } = this.#deps;
     const { principal, requestId, headers } = caller;
+    const { result, trace } = outcome;
     const [operation, user] = [hasPrecondition(request) ? "conditional" : request.op, principal.name];
     const error = result?.kind === "failed" ? result : undefined;
     const { bucket, key } = nameOf(request);
     const location = bucket && key && locate({ bucket, key });
     const bucketName = bucket && percentEncode(bucket);
     const subject = `${operation}${bucketName === undefined ? "" : ` in bucket ${bucketName}`} by ${user || "an anonymous client"}`;
-    const duration = `${Math.round(durationMs)} ms`;
+    const isWrite = operationOf(request).class === "write";
+    const times = explainTime(outcome, { self, isWrite, stalledBeforeMs, delays });
+    const { largest } = times;
+    const durationMs = stalledBeforeMs + outcome.durationMs;
+    const duration = `${stalledBeforeMs > 0 ? "up to " : ""}${Math.round(durationMs)} ms`;
+    const names = this.#deps.names();
     log({
       level: hasFailed ? "warn" : "info",
       event: hasFailed ? "request_failed" : "request_slow",
       message: hasFailed
         ? `${subject} failed after ${duration}: ${error!.message}`
-        : `${subject} took ${duration}`,
+        : `${subject} took ${duration}${largest === undefined ? "" : `, ${describePart(largest)}`}`,
       requestId,
       attempt: headers && (Number(headers["x-dynamo-attempt"]) || 1),
-      traceId: TRACEPARENT.exec(String(headers?.["traceparent"]))?.[1],
+      traceId: traceIdOf(caller),
       protocol: headers === undefined ? "redis" : "http",
       user,
       operation,
@@ -136,16 +163,33 @@ export class RequestMonitor {
       bytes: sizeOf(caller, result),
       result: result === undefined ? "not_executed" : (error?.code ?? "ok"),
       durationMs,
-      queuedMs,
+      queuedMs: times.queuedMs,
+      stalledMs: times.stalledMs,
+      diskMs: times.diskMs,
+      replicaMs: Object.fromEntries([...times.peerMs].map(([peer, ms]) => [names.of(peer), ms])),
+      waitedFor: largest?.node,
+      cause: largest?.cause,
       coordinator: trace && (trace.coordinator ?? self),
-      unresponsive: trace && [
-        ...new Set([
-          ...trace.calls.flatMap((call) => (call.answeredMs === undefined ? call.peer : [])),
-          ...(location?.downOwners ?? []),
-        ]),
-      ],
+      unresponsive: trace && [...new Set([...times.unresponsive, ...(location?.downOwners ?? [])])],
     });
   }
+}
+
+/** The log replaces the node's ID with its name. */
+function describePart({ cause, node, ms }: Part): string {
+  const places = {
+    queue: `in the queue of ${node}`,
+    stall: `while ${node} was stalled`,
+    disk: `waiting for the disk of ${node}`,
+    replica: `waiting for ${node}`,
+    coordinator: `waiting for its coordinator ${node}`,
+  };
+  return `${Math.round(ms)} of them ${places[cause]}`;
+}
+
+function traceIdOf({ headers }: Caller): string | undefined {
+  const traceparent = headers?.["traceparent"];
+  return typeof traceparent === "string" ? TRACEPARENT.exec(traceparent)?.[1] : undefined;
 }
 
 const sourceOf = (user: string, hasFailed: boolean): string => `${hasFailed} ${user}`;

@@ -60,6 +60,11 @@ export interface Caller {
     (() => UpdateRequest["operations"] | Promise<UpdateRequest["operations"]>) | undefined;
   /** For the log. Only HTTP has headers, and they have not been validated. */
   readonly requestId?: string;
+  readonly listener?: "client" | "admin" | "redis" | undefined;
+  /** The client's IP address. */
+  readonly remote?: string | undefined;
+  /** Whether it may have waited in the accept queue, because it is the first on its connection. */
+  readonly isNewConnection?: boolean;
   readonly headers?: Readonly<Record<string, unknown>>;
 }
 

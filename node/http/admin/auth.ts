@@ -2,7 +2,12 @@ import { timingSafeEqual } from "node:crypto";
 import type { IncomingMessage } from "node:http";
 import { TLSSocket } from "node:tls";
 import type { RequestHandler } from "express";
-import { adminToken, CLUSTER_USER, verifyConsoleToken } from "../../../common/api/credentials.ts";
+import {
+  adminToken,
+  CLUSTER_USER,
+  TOKEN_HOLDER,
+  verifyConsoleToken,
+} from "../../../common/api/credentials.ts";
 import { findRoute, type RouteMatch } from "../../../common/api/routes.ts";
 import { type Permission, Principal } from "../../core/auth/acl.ts";
 import { toClientName } from "../../core/version/item-name.ts";
@@ -109,8 +114,6 @@ export class AdminAuth {
   }
 }
 
-/** Not a valid user name, so admission control counts token holders separately from every client. */
-const TOKEN_HOLDER = "(console)";
 const ALL_BUCKETS = [{ name: "*", permissions: ["read", "write"] }] as const;
 
 /** Undefined unless the token is valid and was derived from this key. */

@@ -77,6 +77,7 @@ export class AdminServer {
     const { kv, limits, observer } = options;
     this.#requestDeps = {
       ...kv,
+      listener: "admin",
       limits,
       observer,
       mustCloseConnection: () => false,

@@ -111,6 +111,7 @@ async function serve(
   } as unknown as HttpObserver;
   const deps = {
     ...defaultSettings,
+    listener: "client" as const,
     executor: node.executor,
     admission: node.admission,
     observer,

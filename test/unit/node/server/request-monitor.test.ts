@@ -3,6 +3,8 @@ import type { LogLine } from "../../../../common/log.ts";
 import type { NodeId } from "../../../../node/core/node-id.ts";
 import type { Caller, Op, Request, Result } from "../../../../node/core/requests/operations.ts";
 import { toStoredName } from "../../../../node/core/version/item-name.ts";
+import { nodeTimers } from "../../../../node/adapters/runtime.ts";
+import { Delays } from "../../../../node/server/delays.ts";
 import { RequestMonitor } from "../../../../node/server/request-monitor.ts";
 import { userNamed } from "../../../support/virtual/world/execute.ts";
 import { FakeClock } from "../../fake-clock.ts";
@@ -12,13 +14,23 @@ describe("request monitor", () => {
   const OVERLOADED = { kind: "failed", code: "overloaded", message: "retry" } as const;
   let lines: LogLine[];
   let monitor: RequestMonitor;
+  /** Since when an operation has waited for the disk. */
+  let diskSinceMs: { read?: number; write?: number };
 
   beforeEach(() => {
     clock.freeze();
     lines = [];
     const log = (line: LogLine): number => lines.push(line);
+    diskSinceMs = {};
+    const ageMs = (sinceMs = performance.now()) => performance.now() - sinceMs;
+    const disk = {
+      oldestReadAgeMs: () => ageMs(diskSinceMs.read),
+      oldestWriteAgeMs: () => ageMs(diskSinceMs.write),
+    };
     monitor = new RequestMonitor({
       log,
+      delays: new Delays({ clock: { monotonicMs: () => performance.now() }, timers: nodeTimers, disk }),
+      names: () => ({ of: (id) => id }),
       self: "self" as NodeId,
       slowRequestMs: 250,
       locate: () => undefined,
@@ -36,10 +48,19 @@ describe("request monitor", () => {
     fields: Partial<Caller & { operation: Op; user: string; name: object | undefined }>,
     result: object = { kind: "read", siblings: [] },
     durationMs = 1,
+    times: object = {},
   ): void {
     const { operation: op = "get", user = "a" } = fields;
     const request = { op, ...("name" in fields ? fields.name : name("k")) } as unknown as Request;
-    const outcome = { result: result as Result, trace: undefined, queuedMs: 0, durationMs };
+    const arrivedMs = performance.now() - durationMs;
+    const outcome = {
+      result: result as Result,
+      trace: undefined,
+      arrivedMs,
+      queuedMs: 0,
+      durationMs,
+      ...times,
+    };
     monitor.finished(request, { principal: userNamed(user), bytes: 0, ...fields }, outcome);
   }
 
@@ -53,6 +74,99 @@ describe("request monitor", () => {
       ["request_slow", "slow"],
       ["request_failed", "503"],
     ]);
+  });
+
+  /** Each call has its peer, and how long ago it was sent and answered. */
+  function traced(calls: [string, number, number?][], coordinator?: string) {
+    const nowMs = performance.now();
+    const toCall = ([peer, sent, answered]: (typeof calls)[number]) => ({
+      peer,
+      sentMs: nowMs - sent,
+      answeredMs: answered === undefined ? undefined : nowMs - answered,
+    });
+    return { trace: { coordinator, calls: calls.map((call) => toCall(call)) } };
+  }
+
+  const blame = () => lines.map(({ waitedFor, cause, unresponsive }) => [waitedFor, cause, unresponsive]);
+
+  it("blames the peer that it has waited for longest, and not one that was asked last", () => {
+    const calls: Parameters<typeof traced>[0] = [
+      ["a", 400, 100],
+      ["a", 350, 10],
+      ["b", 400, 395],
+      ["b", 8],
+    ];
+    finish({}, undefined, 400, traced(calls));
+    finish({}, undefined, 400, traced([["b", 400]], "b"));
+    expect(lines[0]).to.deep.include({
+      message: "get in bucket b by a took 400 ms, 390 of them waiting for a",
+      replicaMs: { a: 390, b: 13 },
+    });
+    expect(blame()).to.deep.equal([
+      ["a", "replica", []],
+      ["b", "coordinator", ["b"]],
+    ]);
+  });
+
+  it("blames its queue, the disk that the request needs, or nobody", async () => {
+    diskSinceMs.write = performance.now();
+    await clock.advance(400);
+    finish({}, undefined, 400, { ...traced([]), queuedMs: 300 });
+    finish({ operation: "put" }, undefined, 400, traced([["a", 400, 390]]));
+    finish({}, undefined, 400, traced([["a", 400, 390]]));
+    diskSinceMs = { read: performance.now() };
+    await clock.advance(300);
+    finish({}, undefined, 300, traced([]));
+    expect(blame()).to.deep.equal([
+      ["self", "queue", []],
+      ["self", "disk", []],
+      [undefined, undefined, []],
+      ["self", "disk", []],
+    ]);
+  });
+
+  it("blames its own stall instead of the peers and the disk, even before a timer has run", async () => {
+    diskSinceMs.write = performance.now();
+    clock.skip(1_000);
+    finish(
+      { operation: "put" },
+      OVERLOADED,
+      1_000,
+      traced([
+        ["a", 1_000],
+        ["b", 1_000, 0],
+      ]),
+    );
+    await clock.advance(100);
+    finish({ operation: "put" }, OVERLOADED, 1_100, traced([["a", 1_100]]));
+    expect(blame()).to.deep.equal([
+      ["self", "stall", []],
+      ["self", "stall", []],
+    ]);
+  });
+
+  it("logs a fast request only if it may have waited in its socket for a stall", async () => {
+    clock.skip(1_600);
+    finish({ requestId: "waited" }, undefined, 0);
+    await clock.advance(300);
+    finish({ requestId: "later" });
+    finish({ requestId: "accepted", isNewConnection: true });
+    expect(lines.map(({ requestId }) => requestId)).to.deep.equal(["waited", "accepted"]);
+    expect(lines[0]).to.include({
+      requestId: "waited",
+      stalledMs: 1_500,
+      durationMs: 1_500,
+      waitedFor: "self",
+    });
+  });
+
+  it("lists up to 1,000 trace IDs of the omitted lines", async () => {
+    const ids = Array.from({ length: 1_100 }, (_, i) => String(i + 1).padStart(32, "0"));
+    for (const id of ids) finish({ headers: { traceparent: `00-${id}-00f067aa0ba902b7-01` } }, OVERLOADED);
+    await clock.advance(1_000);
+    expect(lines.flatMap(({ traceId, traceIds }) => traceId ?? traceIds ?? [])).to.deep.equal(
+      ids.slice(0, 1_005),
+    );
   });
 
   it("takes the trace ID only from a valid traceparent", async () => {

@@ -16,12 +16,14 @@ class Harness {
   readonly timers = new Set<() => void>();
   /** The statuses of the responses to Merkle tree requests, in order. */
   readonly statuses: string[] = [];
+  nowMs = 0;
   #soon: (() => void)[] = [];
 
   constructor({ readers = 2, maxQueries = 10 } = {}) {
     this.readers = Array.from({ length: readers }, () => new PipePair());
     this.queue = new ReadQueue({
       pipes: this.readers.map(({ main }) => main),
+      clock: { monotonicMs: () => this.nowMs, wallMs: () => 0 },
       timers: { after: (_, run) => this.#after(run), soon: (run) => void this.#soon.push(run) },
       limits: { maxQueries, maxMessagesPerReader: 2, maxBulkWaitMs: 30_000 },
       onCorrupt: ({ dataRowsCorrupt }) => void this.corrupt.push(dataRowsCorrupt),
@@ -102,6 +104,19 @@ class Harness {
 }
 
 describe("ReadQueue", () => {
+  it("reports how long a get has waited for its reader, but not a scan", () => {
+    const harness = new Harness();
+    harness.scan();
+    harness.tick();
+    harness.nowMs = 100;
+    harness.get();
+    harness.tick();
+    harness.nowMs = 130;
+    expect(harness.queue.oldestAgeMs()).to.equal(30);
+    harness.respond(1);
+    expect(harness.queue.oldestAgeMs()).to.equal(0);
+  });
+
   it("never queues a get behind a scan page", () => {
     const harness = new Harness();
     harness.scan();
