@@ -197,11 +197,11 @@ export const exitCodesHelp = `Exit codes:
   0  success
   1  failed (import, restore and bucket clear may have changed some of the keys)
   2  invalid usage
-  3  key not found (get, delete, renew)
+  3  key not found (get, delete, renew, inspect)
   4  the key has siblings (get with text output), or still has a value (delete --context)
   5  a write failed but may have been applied; read the key before retrying
   6  some keys cannot be read or written (status, doctor)
-  7  a backup, restore, export, listing or bucket clear may have missed keys or acknowledged writes
+  7  a backup, restore, export, listing, inspect or bucket clear may have missed keys or acknowledged writes
   8  a backup was created, but --keep failed to delete older ones
   9  the condition of --if-match or --if-absent is false; nothing was changed
  10  the cursor has expired, so changes may have been missed (changes)`;

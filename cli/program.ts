@@ -149,6 +149,7 @@ const COMMANDS = {
     renew: async () => (await import("./commands/renew.ts")).addRenewCommand,
     items: async () => (await import("./commands/items.ts")).addItemsCommand,
     doc: async () => (await import("./commands/doc.ts")).addDocCommand,
+    inspect: async () => (await import("./commands/inspect.ts")).addInspectCommand,
     locate: async () => (await import("./commands/locate.ts")).addLocateCommand,
   },
   "Bulk commands:": {

@@ -17,6 +17,7 @@ import { ClusterView } from "./http/admin/cluster.ts";
 import { RingAdmin } from "./http/admin/ring.ts";
 import { NodeAdmin } from "./http/admin/node-admin.ts";
 import { knownNames, NodeStatus, type StatusDeps } from "./http/admin/status.ts";
+import { BucketSizes } from "./server/bucket-sizes.ts";
 import { Delays } from "./server/delays.ts";
 import { RequestMonitor } from "./server/request-monitor.ts";
 
@@ -135,6 +136,7 @@ export function createNodeStatus(
     secret: () => ({ signingKeyId: secret.current.id, acceptedKeyIds: secret.accepted.map(({ id }) => id) }),
     storage: () => storageStatus(storage, volume),
     startedMs: performance.now(),
+    nowMs: () => node.clusterClock.nowMs(),
     monotonicMs: () => performance.now(),
   });
 }
@@ -156,6 +158,27 @@ export function createRequestMonitor(
         list && { position: list.position, downOwners: owners.filter((id) => !node.membership.isHealthy(id)) }
       );
     },
+  });
+}
+
+export function createBucketSizes({ self, node, storage, timers }: NodeComponents): BucketSizes {
+  const { ring, recovery } = node;
+  return new BucketSizes({
+    store: storage.store,
+    isEmpty: () => storage.store.rows().data === 0,
+    owned: () => {
+      const partitionCount = ring.current()?.parameters.partitions;
+      if (partitionCount === undefined || recovery.lacksOwnedData || recovery.staleData.isStaleOrOutvoted)
+        return undefined;
+      const all = Array.from({ length: partitionCount }, (_, partition) => partition);
+      return {
+        partitionCount,
+        partitions: all.filter((each) => ring.routes(each).read.owners.includes(self.id)),
+      };
+    },
+    clock: wallClock,
+    timers,
+    nowMs: () => node.clusterClock.nowMs(),
   });
 }
 

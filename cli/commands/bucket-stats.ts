@@ -1,33 +1,75 @@
 import type { Command } from "commander";
+import { callAnyNode } from "../../client/admin.ts";
 import type { DynamoClient } from "../../client/client.ts";
 import { decodeName, type Entry } from "../../client/entry.ts";
+import { DynamoError } from "../../client/errors.ts";
 import { pathSegment } from "../../client/http.ts";
 import type { BucketKey, Page, ScanOptions } from "../../client/options.ts";
 import { bucketKind } from "../../common/api/http.ts";
 import { formatBytes } from "../../common/format.ts";
 import { initialCursors, scanProgress, scanSegments } from "../export/export.ts";
-import { globalOptions, type GlobalOptions, openClient } from "../global-options.ts";
-import { type CliIo, type ExitCode, reportUnreadable, UsageError } from "../io.ts";
+import { globalOptions, type GlobalOptions, openAdmins, openClient } from "../global-options.ts";
+import { type CliIo, EXIT, type ExitCode, reportUnreadable, runAndClose, UsageError } from "../io.ts";
 import { formatName, nameToJson } from "../names.ts";
 import { formatTable } from "../output.ts";
 import { ScanProgress } from "../progress.ts";
+import { withRetries } from "../retry.ts";
 import { SCAN_COST_HELP } from "./list.ts";
 
-/** `dynamokv bucket stats`: sums up a scan of one bucket, or counts the keys of every bucket. */
+/** `dynamokv bucket stats`: estimates the size of every bucket, or sums up a scan of one. */
 export function addBucketStatsCommand(parent: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   parent
     .command("stats")
-    .description("count the keys and items of every bucket, or show the size and the largest keys of one")
+    .description("estimate the size of every bucket, or scan one for its size and its largest keys")
     .argument("[bucket]")
+    .option("--exact", "count the keys and items of every bucket with a scan", false)
     .addHelpText("after", statsHelp)
-    .action(async (bucket: string | undefined, _: unknown, command: Command) => {
+    .action(async (bucket: string | undefined, { exact }: { exact: boolean }, command: Command) => {
       if (bucket?.includes("*")) throw new UsageError("name one bucket; patterns are not supported");
       const options = globalOptions(command);
+      // Only the admin port has the estimates.
+      const hasAdmin = options.endpoint === undefined || options.admin !== undefined;
+      if (bucket === undefined && !exact && hasAdmin) {
+        await showEstimates(options, io);
+        return exit(EXIT.ok);
+      }
       const unreadable = await (bucket === undefined
         ? showAllBuckets(options, io)
         : showBucket(bucket, options, io));
       exit(reportUnreadable(unreadable, io));
     });
+}
+
+async function showEstimates(options: GlobalOptions, io: CliIo): Promise<void> {
+  const admins = await openAdmins(options);
+  await runAndClose(admins, async () => {
+    const { buckets, missingNodes } = await withRetries(() => callAnyNode(admins, (admin) => admin.sizes()), {
+      isTransient: (error) => error instanceof DynamoError && error.code === "members_unreachable",
+      onFirstRetry: ({ message }) => io.err(`Waiting: ${message}\n`),
+    });
+    const sizes = buckets.map(({ bucket, ...size }) => ({
+      bucket,
+      kind: bucket === "" ? undefined : bucketKind(bucket),
+      ...size,
+    }));
+    const rows = sizes.map(({ bucket, kind = "-", keys, items, bytes, sampled }) => [
+      bucket === "" ? "(all others)" : displayName(bucket),
+      kind,
+      ...[`${keys}`, `${items}`, formatBytes(bytes)].map((text) =>
+        sampled && text !== "0" ? `~${text}` : text,
+      ),
+    ]);
+    if (options.output === "json")
+      io.out(`${JSON.stringify({ buckets: sizes, estimated: true, missingNodes })}\n`);
+    else {
+      io.out(formatTable(["BUCKET", "KIND", "KEYS", "ITEMS", "SIZE"], rows));
+      io.err(
+        "These are estimates for one replica, and ~ marks those from a sample. --exact counts with a scan.\n",
+      );
+    }
+    if (missingNodes.length > 0)
+      io.err(`warning: no report from ${missingNodes.join(", ")}, whose part is extrapolated\n`);
+  });
 }
 
 async function showAllBuckets(options: GlobalOptions, io: CliIo): Promise<number> {
@@ -211,16 +253,19 @@ function toText(bucket: string, { totals, values, collections, siblings }: Bucke
     .join("\n");
 }
 
-const statsHelp = `${SCAN_COST_HELP}
+const statsHelp = `
+Without a bucket, it lists the buckets that have keys or items, largest first. Each node reads up to about a thousand
+rows of each, so this is cheap. SIZE is that of one replica, with names, metadata and tombstones. With --output json:
+{"buckets": [{"bucket": "carts", "kind": "values", "keys": 42, "items": 0, "bytes": 5120, "sampled": false}]}
+With --exact, or with --endpoint but no --admin, it scans all keys instead, and shows no sizes.
+${SCAN_COST_HELP}
 
-Without a bucket, it reads no values, and lists every bucket that has keys or items. With --output json:
-{"buckets": [{"bucket": "carts", "kind": "values", "keys": 42, "items": 0}]}
-
-A size is that of the values as a get returns them, with all siblings. A quota also counts names and metadata.
+With a bucket, a size is that of the values as a get returns them, with all siblings. A quota also counts names and metadata.
 WITHOUT TTL counts the keys and items that never expire. With --output json, names are percent-encoded.
 Expired documents that are still on disk are reported separately ("expiredBytes").
 If some keys have no intact copy ("unreadable"), they are not counted, and the exit code is 7.
 
 Examples:
   dynamokv bucket stats
+  dynamokv bucket stats --exact
   dynamokv bucket stats carts`;

@@ -51,6 +51,23 @@ export const AdminDot = Type.Object(
 );
 export type AdminDot = Infer<typeof AdminDot>;
 
+export const LastChange = Type.Object(
+  {
+    state: Type.Enum(["written", "deleted", "expired"]),
+    time: Type.String({ description: "When the key was last written or deleted, at the latest (ISO 8601)." }),
+    timestamp: Type.Optional(
+      Type.String({
+        description:
+          "Its newest timestamp, if that is over a second earlier. Imports and conditional writes keep an old one, and " +
+          "`time` is then that of the import or of the last conditional request.",
+      }),
+    ),
+    expired: Type.Optional(Type.String({ description: "When its last value expired, if that is known." })),
+  },
+  { title: "LastChange" },
+);
+export type LastChange = Infer<typeof LastChange>;
+
 export const AdminReplica = Type.Object(
   {
     position: Type.String(),
@@ -73,6 +90,7 @@ export const AdminReplica = Type.Object(
           "`modified` of the value that it replaces.",
       }),
     ),
+    lastChange: Type.Optional(LastChange),
     hintFor: Type.Array(Type.String(), {
       description: "IDs of the owners that this replica is a hint for. Empty on an owner's own replica.",
     }),

@@ -389,6 +389,17 @@ export const ROUTES = {
     response: "AdminQuotas",
     summary: "Get the usage of the buckets that have a quota",
   },
+  sizes: {
+    method: "GET",
+    path: "sizes",
+    role: "reader",
+    response: "AdminSizes",
+    summary: "Estimate the size of each bucket",
+    description:
+      "Each member reads up to about a thousand rows of each bucket. One that needs more than two seconds reports its " +
+      "previous estimate. Unless anonymous clients may read, this requires the token or a user who may read all buckets.",
+    errors: { 503: "`members_unreachable`: no node has an estimate yet. Retry." },
+  },
   access: {
     method: "GET",
     path: "access",

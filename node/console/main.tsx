@@ -1,4 +1,5 @@
 import { render } from "preact";
+import { BucketsPage } from "./buckets-page.tsx";
 import { type ClusterState, isDenial, useClusterState } from "./cluster-state.tsx";
 import { DataPage } from "./data-page.tsx";
 import { drafts } from "./drafts.tsx";
@@ -101,17 +102,18 @@ function CurrentPage({ page, state }: { readonly page: Page; readonly state: Clu
   if (page === "nodes") return <NodesPage cluster={cluster} />;
   if (page === "repair") return <RepairPage cluster={cluster} />;
   if (page === "metrics") return <MetricsPage cluster={cluster} />;
+  if (permissions !== undefined && page === "buckets") return <BucketsPage />;
   if (permissions !== undefined)
     return page === "data" ? <DataPage {...{ cluster, permissions }} /> : <TopPage />;
   if (credentials !== undefined) return <p class="empty">Signing in…</p>;
-  return (
-    <SignIn
-      title={
-        page === "data" ? "Sign in to view keys and values" : "Sign in to see the busiest keys and users"
-      }
-    />
-  );
+  return <SignIn title={SIGN_IN_TITLES[page]} />;
 }
+
+const SIGN_IN_TITLES = {
+  data: "Sign in to view keys and values",
+  buckets: "Sign in to see the sizes of the buckets",
+  top: "Sign in to see the busiest keys and users",
+};
 
 /** Leaves nothing in the tab that the next person at this browser should not see. */
 function signOut(): void {

@@ -9,6 +9,7 @@ export const PAGES = {
   ring: "Ring",
   nodes: "Nodes",
   data: "Data",
+  buckets: "Buckets",
   repair: "Repair",
   metrics: "Metrics",
   top: "Top",

@@ -11,6 +11,7 @@ import type { Admission } from "../core/requests/admission.ts";
 import type { ClusterView } from "../http/admin/cluster.ts";
 import type { NodeStatus } from "../http/admin/status.ts";
 import type { RedisServer } from "../redis/server.ts";
+import { type BucketSize, type BucketSizes, largest } from "../server/bucket-sizes.ts";
 
 /** Metrics that are read from the node's current state at scrape time. */
 
@@ -26,6 +27,7 @@ export interface GaugeDeps {
   /** Undefined if the client port does not use TLS. */
   readonly certificate: { readonly expiresAtMs: number } | undefined;
   readonly cluster: Pick<ClusterView, "localIssues">;
+  readonly bucketSizes: Pick<BucketSizes, "read">;
 }
 
 /** Keyed by metric name. */
@@ -189,6 +191,21 @@ const QUOTA_GAUGES: MetricTable<QuotaStatus> = {
   ],
 };
 
+/** Gauges with one series for each of the largest buckets, and one with an empty label for all others. */
+const BUCKET_GAUGES: MetricTable<BucketSize> = {
+  dynamokv_bucket_bytes: [
+    "estimated size of the bucket's records on this node; an empty label sums all but the 50 largest buckets",
+    ({ bytes }) => bytes,
+  ],
+  dynamokv_bucket_keys: [
+    "estimated keys and items of the bucket on this node",
+    ({ keys, items }) => keys + items,
+  ],
+};
+const MAX_BUCKET_SERIES = 50;
+/** Scrapes come unasked, so they get little of the node's time, and the previous estimate if a new one takes long. */
+const SCRAPED_SIZES = { timeShare: 1 / 200, waitMs: 50 };
+
 export function registerGauges(registry: Registry, deps: GaugeDeps): void {
   const { version, node, storage, transport, admission } = deps;
   const metrics = new ScrapeTimeMetrics(registry);
@@ -270,6 +287,22 @@ export function registerGauges(registry: Registry, deps: GaugeDeps): void {
   registerSentBytes(registry, deps);
   registerMembers(registry, node);
   registerHealthIssues(registry, deps);
+  registerBucketSizes(registry, deps);
+}
+
+function registerBucketSizes(registry: Registry, { bucketSizes }: GaugeDeps): void {
+  for (const [name, [help, read]] of Object.entries(BUCKET_GAUGES))
+    new Gauge({
+      name,
+      help,
+      labelNames: ["bucket"],
+      registers: [registry],
+      async collect() {
+        const { buckets = [] } = (await bucketSizes.read(SCRAPED_SIZES)) ?? {};
+        this.reset();
+        for (const size of largest(buckets, MAX_BUCKET_SERIES)) this.set({ bucket: size.bucket }, read(size));
+      },
+    });
 }
 
 /**

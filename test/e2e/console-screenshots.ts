@@ -23,6 +23,7 @@ const PAGES = {
   ring: ".chord",
   nodes: "table",
   data: "table",
+  buckets: "table",
   repair: "text=/node pairs/",
   metrics: ".chart",
 };
@@ -105,7 +106,7 @@ async function captureRealCluster(page: Page): Promise<void> {
 
 async function takeScreenshots(page: Page, state: string): Promise<void> {
   for (const [name, readySelector] of Object.entries(PAGES)) {
-    if (name === "data" && !isReal) continue;
+    if ((name === "data" || name === "buckets") && !isReal) continue;
     await page.locator(`nav a[href^="#${name}"]`).click();
     if (name === "ring") {
       await page.getByLabel("Key", { exact: true }).fill("bob");

@@ -18,7 +18,7 @@ import {
 /** Drives the console of a real four-node cluster in a real browser. */
 const WAIT_MS = 60_000;
 const CHROMIUM = "/usr/bin/chromium";
-const MAX_CONSOLE_BYTES = 52 * 1_024;
+const MAX_CONSOLE_BYTES = 54 * 1_024;
 const AXE = createRequire(import.meta.url).resolve("axe-core/axe.min.js");
 
 describe("cluster: the web console", function () {
@@ -371,6 +371,19 @@ describe("cluster: the web console", function () {
     await page.getByRole("region", { name: "Users" }).getByText("(anonymous)").waitFor();
   });
 
+  it("shows the size of each bucket, and leads to its keys", async () => {
+    await fetch(`http://${nodes[0]!.client}/v1/kv/big%20one/k?w=3`, {
+      method: "PUT",
+      body: "x".repeat(20_480),
+    });
+    await page.getByRole("link", { name: "Buckets" }).click();
+    await page
+      .getByRole("row", { name: /^big one \d+ KiB 1 0 values/ })
+      .getByRole("link")
+      .click();
+    await page.getByText(/^1 key\b/).waitFor();
+  });
+
   it("has no axe accessibility violations on any page, in light or dark mode", async () => {
     for (const colorScheme of ["light", "dark"] as const) {
       const context = await browser.newContext({ colorScheme, bypassCSP: true });
@@ -379,7 +392,7 @@ describe("cluster: the web console", function () {
       await other.addScriptTag({ path: AXE });
       // Only the color rules depend on the color scheme.
       const rules = colorScheme === "light" ? "" : `{ runOnly: ["color-contrast"] }`;
-      for (const name of ["Ring", "Nodes", "Data", "Repair", "Metrics", "Top"]) {
+      for (const name of ["Ring", "Nodes", "Data", "Buckets", "Repair", "Metrics", "Top"]) {
         await other.getByRole("link", { name }).click({ timeout: WAIT_MS });
         await other.locator("main").waitFor({ timeout: WAIT_MS });
         const violations = await other.evaluate(

@@ -56,6 +56,8 @@ const PAGES = {
 const SIBLINGS = "docs/how-it-works.md#concurrent-writes";
 /** Looks for a failed request, which its test must first cause. */
 const HOT_KEYS = "docs/production.md";
+/** Looks for a mass delete and a slow request, which its test must first cause. */
+const TROUBLESHOOTING = "docs/how-to/troubleshooting.md";
 /** Needs three machines, so three-machines.test.ts covers it. */
 const THREE_MACHINES = "docs/install.md#on-three-machines";
 /** documented-ca.test.ts covers it. */
@@ -113,6 +115,7 @@ describe("the commands in the documentation run as written", function () {
       ...Object.keys({ ...WALKTHROUGHS, ...PAGES }),
       SIBLINGS,
       HOT_KEYS,
+      TROUBLESHOOTING,
       THREE_MACHINES,
       TLS,
       TESTING,
@@ -184,6 +187,18 @@ describe("the commands in the documentation run as written", function () {
       ./dynamokv local down
       ${search}`);
     expect(output).to.match(/"event":"request_failed".*"bucket":"sessions"/);
+  });
+
+  it(TROUBLESHOOTING, async () => {
+    const output = await shell(`DYNAMOKV_TIMEOUT_SCALE=1 ./dynamokv local up
+      ./dynamokv put carts alice '["book"]'
+      ./dynamokv bucket clear carts --yes
+      kill -STOP $(cat .local/node-2/pid)
+      (sleep 0.5; kill -CONT $(cat .local/node-2/pid)) &
+      curl -s 'http://127.0.0.1:8081/v1/kv/carts/alice?r=3'
+      until grep -q keys_deleted .local/node-*/log; do sleep 0.1; done
+      ${readShellBlocks(TROUBLESHOOTING).join("")}`);
+    expect(output).to.match(/The key was deleted at [^]*"bucket":"carts","deletes":1[^]* node-2 replica$/m);
   });
 
   for (const [page, results] of Object.entries(WALKTHROUGHS)) {

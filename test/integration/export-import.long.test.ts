@@ -115,11 +115,11 @@ describe("cluster: list, bucket stats, export, import and bench on real nodes", 
   it("list and bucket stats report each stored key once", async () => {
     const { out } = expectCode(await run("to", ["list", "odd", "--prefix", "k/29"]), 0);
     expect(out).to.equal("k/29\nk/291\nk/293\nk/295\nk/297\nk/299\n");
-    expect(expectCode(await run("from", ["bucket", "stats"]), 0).out).to.match(
+    expect(expectCode(await run("from", ["bucket", "stats", "--exact"]), 0).out).to.match(
       /^BUCKET.*\neven +values +151 +0\nodd +values +149 +0\n$/,
     );
     // The shared cluster also has the buckets of other test files.
-    expect(expectCode(await run("to", ["bucket", "stats"]), 0).out)
+    expect(expectCode(await run("to", ["bucket", "stats", "--exact"]), 0).out)
       .to.match(/^even +values +151 +0$/m)
       .and.match(/^odd +values +149 +0$/m);
   });

@@ -97,7 +97,7 @@ describe("cluster: listings, backups and restores while keys have no intact copy
       keys: 5,
       unreadable: LOST,
     });
-    expect(await json(7, "bucket", "stats")).to.include({ unreadable: LOST });
+    expect(await json(7, "bucket", "stats", "--exact")).to.include({ unreadable: LOST });
     expect(await json(7, "bucket", "stats", "carts")).to.include({ keys: 1 });
     await client.put("scratch", "key", "1");
     expect(await json(7, "bucket", "clear", "scratch", "--yes")).to.include({ deleted: 1, complete: false });

@@ -13,6 +13,7 @@ import { evaluateHealth } from "../../../common/api/health.ts";
 import type { AdminHistory, Sample } from "../../../common/api/replicas.ts";
 import type { RingChangeProgress } from "../../../common/api/ring.ts";
 import { ADMIN_PREFIX, findRoute, type ForwardableRoute } from "../../../common/api/routes.ts";
+import type { AdminSizes } from "../../../common/api/sizes.ts";
 import { NodeNames, sortByName } from "../../../common/format.ts";
 import { predictWrites } from "../../core/coordinator/quorum/sloppy-quorum.ts";
 import type { BucketKey } from "../../core/coordinator/types.ts";
@@ -21,6 +22,7 @@ import type { NodeId } from "../../core/node-id.ts";
 import type { AdminQueryHandler, AdminQueryRelay } from "../../core/ports/transport.ts";
 import type { PartitionRoutes, PlanningRing } from "../../core/ring/preference-list.ts";
 import type { Ring } from "../../core/ring/ring.ts";
+import { type BucketSizes, combineSizes, type NodeSizes } from "../../server/bucket-sizes.ts";
 import type { RequestMonitor, Usage } from "../../server/request-monitor.ts";
 import { HttpError } from "../errors.ts";
 import { parseName } from "../params.ts";
@@ -50,6 +52,8 @@ const REPORT_TIMEOUT_MS = 800;
 const FORWARD_TIMEOUT_MS = 5_000;
 /** Longer than for a report, because the counts of an overloaded node matter most. */
 const COUNT_MARGIN_MS = 3_000;
+/** An administrator gets a fresh estimate unless it takes long, and then within the timeouts of the CLI and the console. */
+const SIZES = { timeShare: 1 / 2, waitMs: 2_000 };
 
 /** The cluster as seen from this node. Peers are queried over the existing peer connections. */
 export class ClusterView {
@@ -93,19 +97,36 @@ export class ClusterView {
 
   /** Has every reachable member count the requests that it receives in the next `seconds`. */
   async countRequests(seconds: number): Promise<{ usages: Usage[]; missingNodes: string[] }> {
-    const { status, handleQuery, queries, timeoutScale } = this.#deps;
+    const timeoutMs = 1_000 * seconds + COUNT_MARGIN_MS * this.#deps.timeoutScale;
+    const { responses, missingNodes } = await this.#askMembers<Usage>(`${COUNT}${seconds}`, timeoutMs);
+    return { usages: responses, missingNodes };
+  }
+
+  /** Has every reachable member estimate the sizes of its buckets. */
+  async sizes(): Promise<AdminSizes | AdminError<"members_unreachable">> {
+    const timeoutMs = SIZES.waitMs + REPORT_TIMEOUT_MS * this.#deps.timeoutScale;
+    const { responses, missingNodes } = await this.#askMembers<NodeSizes>(SIZES_QUERY, timeoutMs);
+    if (responses.length > 0) return { buckets: combineSizes(responses), missingNodes };
+    const message =
+      "no node has an estimate of the sizes yet: retry, or scan with `dynamokv bucket stats --exact`";
+    return coreError("members_unreachable", message);
+  }
+
+  async #askMembers<Response>(
+    query: string,
+    timeoutMs: number,
+  ): Promise<{ responses: Response[]; missingNodes: string[] }> {
+    const { status, handleQuery, queries } = this.#deps;
     const { members } = status.members();
     const names = new NodeNames(members);
     const targets = members.filter(({ state, self }) => self || state !== "none");
-    const query = `${COUNT}${seconds}`;
-    const timeoutMs = 1_000 * seconds + COUNT_MARGIN_MS * timeoutScale;
     const responses = await Promise.all(
       targets.map(({ id, self }) =>
         self ? handleQuery(query) : queries.query(id as NodeId, query, timeoutMs),
       ),
     );
     return {
-      usages: responses.filter((response) => response !== undefined) as Usage[],
+      responses: responses.filter((response) => response !== undefined) as Response[],
       missingNodes: targets
         .filter((_, i) => responses[i] === undefined)
         .map(({ id }) => names.of(id))
@@ -384,23 +405,28 @@ function sum(values: readonly number[]): number {
   return values.reduce((total, value) => total + value, 0);
 }
 
-// The admin queries that one node can send to another. Responses are small, and all queries except COMPARE
+// The admin queries that one node can send to another. Responses are bounded, and all queries except COMPARE
 // are read-only. Any other query is the path of a route that takes the `node` parameter.
 const REPORT = "report";
 /** Starts anti-entropy with all peer replicas, without waiting for it to finish. */
 export const COMPARE = "compare";
 /** Followed by a number of seconds. */
 const COUNT = "count/";
+const SIZES_QUERY = "sizes";
 
 export function createQueryHandler(
   status: Pick<NodeStatus, ForwardableRoute>,
   runAntiEntropy: () => void,
-  monitor: Pick<RequestMonitor, "count">,
+  {
+    monitor,
+    bucketSizes,
+  }: { monitor: Pick<RequestMonitor, "count">; bucketSizes: Pick<BucketSizes, "read"> },
   adminAddress: string,
 ): AdminQueryHandler {
   return async (query) => {
     if (query === REPORT) return { ...buildSelfReport(status.status(), status.history()), adminAddress };
     if (query.startsWith(COUNT)) return monitor.count(Number(query.slice(COUNT.length)));
+    if (query === SIZES_QUERY) return bucketSizes.read(SIZES);
     if (query === COMPARE) {
       runAntiEntropy();
       return {};

@@ -27,7 +27,7 @@ export interface HandlerDeps {
   readonly status: Pick<NodeStatus, keyof NodeStatus>;
   readonly admin: Pick<NodeAdmin, keyof NodeAdmin>;
   readonly ringChanges: Pick<RingAdmin, keyof RingAdmin>;
-  readonly cluster: Pick<ClusterView, "read" | "query" | "startAntiEntropy" | "countRequests">;
+  readonly cluster: Pick<ClusterView, "read" | "query" | "startAntiEntropy" | "countRequests" | "sizes">;
   readonly access: Pick<AclReplicator, "rules" | "etag" | "replace">;
 }
 
@@ -82,6 +82,7 @@ export function createHandlers(
     setBuckets: async (list) =>
       decided(await ringChanges.configure(parseBucketList(list, status.ring()?.buckets ?? [])), {}),
     quotas: () => admin.quotas(),
+    sizes: () => cluster.sizes(),
     access: (_params, response) => {
       const { anonymous, users } = access.rules();
       response.set("ETag", `"${access.etag()}"`);

@@ -63,8 +63,8 @@ describe("dynamokv bucket stats and clear", () => {
     for (let i = 0; i < 20; i++) await client.putBlind(i % 4 === 0 ? "carts.lww" : "a b", `k${i}`, "v");
     await client.delete("carts.lww", "k0");
     await client.put("a b", { key: "k1", sort: "s" }, "v");
-    expect((await run("bucket", "stats")).out).to.match(/^a b +values +15 +1$/m);
-    expect(JSON.parse((await run("bucket", "stats", "-o", "json")).out)).to.deep.equal({
+    expect((await run("bucket", "stats", "--exact")).out).to.match(/^a b +values +15 +1$/m);
+    expect(JSON.parse((await run("bucket", "stats", "--exact", "-o", "json")).out)).to.deep.equal({
       buckets: [
         { bucket: "a%20b", kind: "values", keys: 15, items: 1 },
         { bucket: "carts.lww", kind: "last-write-wins", keys: 4, items: 0 },

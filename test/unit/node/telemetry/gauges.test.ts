@@ -48,6 +48,12 @@ describe("gauges", () => {
       redis: { connections: 0 },
       admission: { load: () => load },
       certificate: { expiresAtMs: 7_000 },
+      bucketSizes: {
+        read: () =>
+          Promise.resolve({
+            buckets: Array.from({ length: 53 }, (_, i) => ({ bucket: `b${i}`, keys: 1, items: 1, bytes: i })),
+          }),
+      },
       cluster: {
         localIssues: () => Promise.resolve([{ code: "disk_full", severity: "degraded", nodes: ["a"] }]),
       },
@@ -58,6 +64,8 @@ describe("gauges", () => {
     expect((await registry.metrics()).split("\n")).to.include("dynamokv_handoff_hints_pending 0");
     stats.hintRows = 6;
     expect((await registry.metrics()).split("\n")).to.include.members([
+      'dynamokv_bucket_bytes{bucket="b3"} 3',
+      'dynamokv_bucket_keys{bucket=""} 6',
       "dynamokv_handoff_hints_pending 6",
       'dynamokv_node_info{version="1.2.3"} 1',
       "dynamokv_node_ready 1",

@@ -56,6 +56,7 @@ describe("admin port", () => {
     cluster: {
       read: ({ owners }) => Promise.resolve({ reportedBy: "node-1", owners } as unknown as AdminCluster),
       query: (node, query) => Promise.resolve({ node, query }),
+      sizes: () => Promise.resolve({ buckets: [], missingNodes: [] }),
       countRequests: () => Promise.resolve({ usages: [], missingNodes: [] }),
       startAntiEntropy: () => Promise.resolve(["node-1"]),
     },
