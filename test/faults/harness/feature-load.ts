@@ -6,6 +6,7 @@ import { DynamoError } from "../../../client/errors.ts";
 import { mapConcurrently } from "../../../node/redis/commands/command.ts";
 import type { Backup } from "../../support/load/backup-load.ts";
 import type { Violation } from "../../support/load/checker.ts";
+import { HISTORY_STATUS, statusAfter } from "../../support/load/client-session.ts";
 import {
   type Call,
   checkElements,
@@ -149,9 +150,8 @@ export class FeatureLoad {
         else await history.add(connection, (key) => void this.#watch(history, key));
       } catch (error) {
         if (!isUnavailability(error)) history.reportError(node.name, error);
-        status = kind === "read" || hadNoEffect(error) ? "rejected" : "unknown";
-        if (error instanceof DynamoError && error.code === "no_ring" && status === "rejected")
-          status = "non_member";
+        status = statusAfter(error, true);
+        if (kind === "read" && status === "unknown") status = "rejected";
       }
       const workload = history.feature.name;
       this.#log.add({ side: node.name, workload, kind, startedMs, endedMs: performance.now(), status });
@@ -288,7 +288,7 @@ export class FeatureHistory {
       await send((call.ttlMs ?? 0) / 1_000);
       call.status = "ok";
     } catch (error) {
-      call.status = hadNoEffect(error) ? "fail" : "info";
+      call.status = HISTORY_STATUS[statusAfter(error, false)];
       throw error;
     } finally {
       call.endedMs = performance.now();
@@ -298,11 +298,6 @@ export class FeatureHistory {
 
 function pick<T>(all: readonly T[]): T {
   return all.at(-1 - randomInt(Math.random() < 0.5 ? Math.min(RECENT, all.length) : all.length))!;
-}
-
-/** No Redis error proves this. */
-function hadNoEffect(error: unknown): boolean {
-  return error instanceof DynamoError && !error.maybeApplied;
 }
 
 /** Whether a fault explains the error. It does not explain a wrong type or an exceeded quota, for example. */

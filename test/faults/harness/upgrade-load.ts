@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "chai";
 import { DynamoClient, DynamoError, type Entry } from "../../../client/client.ts";
+import { type Call, checkElements, type Element } from "../../support/load/elements.ts";
 import { waitForConvergence } from "../../support/real/convergence.ts";
 import { FaultCluster } from "../../support/real/fault-cluster.ts";
 import { type FaultNode, NODE_MAIN } from "../../support/real/fault-node.ts";
@@ -16,24 +17,18 @@ const TIMEOUT_MS = 30_000;
 const SHORT_TIMEOUT_MS = 1_000;
 const CONVERGENCE_TIMEOUT_MS = 120_000;
 
-/** The rounds in which a write was sent, and those in which it was also acknowledged. */
-class Outcomes {
-  readonly sent: string[] = [];
-  readonly acknowledged: string[] = [];
-}
-
 /** The only writer of its keys, documents and items, so it knows what they must contain. */
 class Writer {
   rounds = 0;
   readonly #key: string;
   readonly #mayFail: boolean;
   /** Its context may have been issued by the other version. */
-  #lastPut: Entry | undefined;
-  readonly #puts = new Outcomes();
-  readonly #overwrites = new Outcomes();
-  readonly #updates = new Outcomes();
-  readonly #itemPuts = new Outcomes();
-  readonly #itemDeletes = new Outcomes();
+  #lastPut: Entry | undefined; /** Each is named after its round. */
+  readonly #puts: (Element & { removes: Call[] })[] = [];
+  readonly #members: Element[] = [];
+  readonly #items: Element[] = [];
+  /** The rounds whose overwrite was acknowledged. */
+  readonly #overwrites: string[] = [];
 
   constructor(key: string, mayFail: boolean) {
     this.#key = key;
@@ -41,62 +36,67 @@ class Writer {
   }
 
   async writeRound(client: DynamoClient): Promise<void> {
-    const [key, round] = [this.#key, String(this.rounds + 1).padStart(6, "0")];
-    const attempt = async <T>(outcomes: Outcomes, write: () => Promise<T>): Promise<T | undefined> => {
-      outcomes.sent.push(round);
-      try {
-        const result = await write();
-        outcomes.acknowledged.push(round);
-        return result;
-      } catch (error) {
-        if (this.#mayFail && error instanceof DynamoError) return undefined;
-        throw error;
-      }
-    };
+    const [key, name] = [this.#key, String(this.rounds + 1).padStart(6, "0")];
     const target = this.#lastPut ?? { bucket: "plain", key, context: "none" };
-    this.#lastPut = (await attempt(this.#puts, () => client.put(target, round))) ?? this.#lastPut;
+    const put = await this.#call(async () => (this.#lastPut = await client.put(target, name)));
+    this.#puts.findLast(({ add }) => add.status === "ok")?.removes.push(put);
+    this.#puts.push({ name, add: put, removes: [] });
     // No later write touches this key, so none can make up for its loss.
-    await attempt(this.#overwrites, async () =>
-      client.put(await client.put("overwritten", `${key}-${round}`, "old"), round),
-    );
-    await attempt(this.#updates, () =>
+    await this.#call(async () => {
+      await client.put(await client.put("overwritten", `${key}-${name}`, "old"), name);
+      this.#overwrites.push(name);
+    });
+    const update = await this.#call(() =>
       client.document("carts.doc", key).apply([
         { op: "increment", path: "rounds", by: 1 },
-        { op: "add", path: "members", members: [round] },
+        { op: "add", path: "members", members: [name] },
       ]),
     );
+    this.#members.push({ name, add: update, removes: [] });
     const items = client.items("items", key);
-    const item = await attempt(this.#itemPuts, () => items.putBlind(round, round));
-    if (item !== undefined && this.rounds % 2 === 1)
-      await attempt(this.#itemDeletes, () => client.delete(item));
-    await attempt(new Outcomes(), () =>
-      Promise.all([client.get("plain", key), items.range({ limit: 1 }).next()]),
-    );
+    let item: Entry;
+    const add = await this.#call(async () => (item = await items.putBlind(name, name)));
+    const isDeleted = add.status === "ok" && this.rounds % 2 === 1;
+    this.#items.push({ name, add, removes: isDeleted ? [await this.#call(() => client.delete(item))] : [] });
+    await this.#call(() => Promise.all([client.get("plain", key), items.range({ limit: 1 }).next()]));
     this.rounds += 1;
   }
 
-  /** A write that has failed may have been applied or not. */
   async verify(client: DynamoClient): Promise<void> {
     const key = this.#key;
     const read = async (bucket: string, name: string): Promise<string[]> =>
       (await client.get(bucket, name, { r: 3 })).siblings.map(({ bytes }) => Buffer.from(bytes).toString());
-    const without = (all: string[], others: string[]): string[] =>
-      all.filter((each) => !others.includes(each));
+    const check = (names: string[], elements: Element[]): void =>
+      void expect(
+        checkElements({ key, names, startedMs: Infinity, endedMs: Infinity }, elements),
+      ).to.deep.equal([]);
 
-    const [values, replaced] = [await read("plain", key), this.#puts.acknowledged.slice(0, -1)];
-    expect(Math.max(...values.map(Number)), key).to.be.at.least(Number(this.#puts.acknowledged.at(-1)));
-    expect(without(this.#puts.sent, replaced), key).to.include.members(values);
-    for (const round of this.#overwrites.acknowledged)
+    const values = await read("plain", key);
+    check(values, this.#puts);
+    // If a failed put has replaced the last acknowledged one, it must be there itself.
+    expect(Math.max(...values.map(Number)), key).to.be.at.least(Number(this.#lastPut!.text()));
+    for (const round of this.#overwrites)
       expect(await read("overwritten", `${key}-${round}`), `${key}-${round}`).to.deep.equal([round]);
 
     const document = await client.document("carts.doc", key, { r: 3 }).get();
     const { rounds, members } = document as { rounds: number; members: string[] };
-    expect(members, key).to.include.members(this.#updates.acknowledged).and.have.length(rounds);
+    check(members, this.#members);
+    expect(members, key).to.have.length(rounds);
 
-    const items: string[] = [];
-    for await (const item of client.items("items", key).range({ r: 3 })) items.push(item.text()!);
-    expect(items, key).to.include.members(without(this.#itemPuts.acknowledged, this.#itemDeletes.sent));
-    expect(without(this.#itemPuts.sent, this.#itemDeletes.acknowledged), key).to.include.members(items);
+    const items = await Array.fromAsync(client.items("items", key).range({ r: 3 }), (item) => item.text()!);
+    check(items, this.#items);
+  }
+
+  /** A call that has failed may have been applied or not. */
+  async #call(send: () => Promise<unknown>): Promise<Call> {
+    const startedMs = performance.now();
+    try {
+      await send();
+      return { startedMs, endedMs: performance.now(), status: "ok" };
+    } catch (error) {
+      if (!(this.#mayFail && error instanceof DynamoError)) throw error;
+      return { startedMs, endedMs: performance.now(), status: "info" };
+    }
   }
 }
 

@@ -58,7 +58,13 @@ const MAX_PADDING = 1_000;
 /** The size of a client's context cache. The least recently updated key is evicted first. */
 const MAX_CACHED_CONTEXTS = 1_000;
 
-const HISTORY_STATUS = { ok: "ok", rejected: "fail", non_member: "fail", unknown: "info" } as const;
+export const HISTORY_STATUS = { ok: "ok", rejected: "fail", non_member: "fail", unknown: "info" } as const;
+
+/** The status of a call that has failed. No error of a Redis client proves that its command had no effect. */
+export function statusAfter(error: unknown, mayBeNonMember: boolean): Operation["status"] {
+  if (!(error instanceof DynamoError) || error.maybeApplied) return "unknown";
+  return mayBeNonMember && error.code === "no_ring" ? "non_member" : "rejected";
+}
 
 export class ClientSession {
   readonly name: string;
@@ -167,8 +173,7 @@ export class ClientSession {
       return { result, status: "ok" };
     } catch (error) {
       if (!(error instanceof DynamoError)) throw error;
-      const isNonMember = mayBeNonMember && error.code === "no_ring";
-      const status = error.maybeApplied ? "unknown" : isNonMember ? "non_member" : "rejected";
+      const status = statusAfter(error, mayBeNonMember);
       end(status);
       this.history.errors.push(`${kind} by ${this.name}: ${error.code} ${error.message}`);
       return { result: undefined, status };
