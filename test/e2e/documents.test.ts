@@ -25,6 +25,7 @@ const WALKTHROUGHS = {
     /^204\n412\ntaken by 17\n5 tickets sold\n204\nworker-1 has token \d+\nworker-2 has token \d+$/m,
   "docs/watches-and-feeds.md#follow-a-bucket":
     /^\d{4,}\n[^]*"key":"AD-02","siblings":\[\][^]*^BR-SP São Paulo\n(?:(?!XX-AT).*\n)*XX-AT Atlantis\n(?:(?!XX-AT|BR-SP ).*\n)*CH-ZH Zürich$/m,
+  "docs/nodejs.md": /^dynamokv-[\d.]+\.tgz$/m,
   "docs/redis.md": /^(?=[^]*^- ZADD )(?=[^]*^- SADD .*TOOLARGE)[^]*^OK\nOK\n1$/m,
   "docs/moving-data.md":
     /^The load generator used \d+ %[^]*^0{19}2\n0{18}10\n.*"parcel":1234567890123456789/m,
