@@ -38,8 +38,8 @@ export default defineConfig({
     nav: [
       { text: "Get started", link: "/install" },
       { text: "How it works", link: "/how-it-works" },
-      { text: "Operate", link: "/how-to/production-checklist" },
-      { text: "HTTP API", link: "/reference/http-api" },
+      { text: "Operate", link: "/production" },
+      { text: "HTTP API", link: "/http" },
       { text: "CRDs", link: "/reference/crds" },
     ],
     sidebar: buildSidebar(),
