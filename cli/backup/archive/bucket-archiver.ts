@@ -1,3 +1,4 @@
+import type { ChangePage } from "../../../client/changes.ts";
 import type { DynamoClient } from "../../../client/client.ts";
 import { entryToJson } from "../../../client/entry.ts";
 import { DynamoError } from "../../../client/errors.ts";
@@ -41,12 +42,16 @@ interface OpenSeries {
   last?: { readonly name: SegmentName; readonly state: SeriesState };
   /** When to write the next segment, by `performance.now()`. */
   dueMs: number;
+  /** When the segments since the feed last had nothing more were begun. */
+  roundMs?: number;
   /** Whether the feed had nothing more when this process last read it. */
   isAtEnd?: boolean;
 }
 
 /** A segment is written after this time even if the feed has more, so that other series get their turn. */
 const MAX_READ_MS = 10_000;
+const MIN_PAGE_KEYS = 200;
+const MAX_PAGE_KEYS = 1_000;
 const MAX_RETRY_DELAY_MS = 5_000;
 /** How many steps in a row must fail before a single run gives up. */
 const MAX_FAILURES = 3;
@@ -65,6 +70,7 @@ export class BucketArchiver {
    * change leaves no gap. Empty until the archive has been listed.
    */
   #open: OpenSeries[] = [];
+  #limit = MAX_PAGE_KEYS;
   #retryMs = 0;
   #failures = 0;
   #hasStarted = false;
@@ -190,7 +196,7 @@ export class BucketArchiver {
 
   async #extend(series: OpenSeries): Promise<void> {
     const { client, storage, intervalSeconds } = this.#options;
-    const startedMs = performance.now();
+    const roundMs = series.isAtEnd === false ? series.roundMs! : performance.now();
     const { last } = series;
     const pages = await this.#readPages(last?.state.cursor).catch((error: unknown) => {
       if (last === undefined || !(error instanceof DynamoError) || error.code !== "cursor_expired")
@@ -225,7 +231,9 @@ export class BucketArchiver {
     await writeSegment(storage, { name, state, lines: pages.lines }, this.#options);
     series.last = { name, state };
     series.isAtEnd = !pages.more;
-    series.dueMs = pages.more ? performance.now() : startedMs + 1_000 * intervalSeconds;
+    series.roundMs = roundMs;
+    // The interval counts from the start of the round, so that a round of several segments does not delay the next.
+    series.dueMs = Math.max(performance.now(), pages.more ? 0 : roundMs + 1_000 * intervalSeconds);
     if (pages.unreadable > 0) this.#log(describeUnreadable(pages.unreadable));
     if (pages.caughtUp) this.#addPoint(series, last?.state.baseWeight === undefined);
     else if (pages.more) this.#showProgress(state);
@@ -235,20 +243,31 @@ export class BucketArchiver {
   /** Reads until the feed has no more or the segment is full, and keeps the last state of each key. */
   async #readPages(after: string | undefined) {
     const deadlineMs = performance.now() + MAX_READ_MS;
-    const onError = (error: Error): void => {
-      if (performance.now() >= deadlineMs) throw error;
-    };
     const lines = new Map<string, string>();
     let [bytes, unreadable] = [0, 0];
-    for await (const page of this.#options.client.changes(this.#name.bucket, { after, onError })) {
+    let page = await this.#readPage(after);
+    for (;;) {
       for (const record of page.records) {
         const line = `${JSON.stringify(entryToJson(record))}\n`;
         lines.set(namePath(record), line);
         bytes += line.length;
       }
       unreadable += page.unreadable ?? 0;
-      if (!page.more || bytes >= FILE_BYTES || performance.now() >= deadlineMs)
-        return { ...page, unreadable, lines: Buffer.from([...lines.values()].join("")) };
+      if (!page.more || bytes >= FILE_BYTES || performance.now() >= deadlineMs) break;
+      // An error ends the segment, so that its pages are not read again. If it persists, the next step reports it.
+      const next = await this.#readPage(page.next).catch(() => undefined);
+      if (next === undefined) break;
+      page = next;
+    }
+    return { ...page, unreadable, lines: Buffer.from([...lines.values()].join("")) };
+  }
+
+  /** A busy node ends a page early, but has listed as many keys as it was asked for. So the limit follows the pages. */
+  async #readPage(after: string | undefined): Promise<ChangePage> {
+    for await (const page of this.#options.client.changes(this.#name.bucket, { after, limit: this.#limit })) {
+      if (page.more && after !== undefined)
+        this.#limit = Math.min(MAX_PAGE_KEYS, Math.max(MIN_PAGE_KEYS, 2 * page.records.length));
+      return page;
     }
     throw new Error("the client was closed");
   }
