@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Argument, Command } from "commander";
-import { readCatalogs, type SegmentName } from "../../cli/backup/archive/catalog.ts";
+import { endOf, isPoint, readCatalogs, type SegmentName } from "../../cli/backup/archive/catalog.ts";
 import { writeSegment } from "../../cli/backup/archive/segment.ts";
 import { compressLines, FILE_BYTES } from "../../cli/backup/backup.ts";
 import { createEncrypter, ensurePrivateKey } from "../../cli/backup/crypto.ts";
@@ -12,6 +12,7 @@ import { type BackupFile, createBackupId, writeManifest } from "../../cli/backup
 import { BackupSigner } from "../../cli/backup/signature.ts";
 import { DirectoryStorage } from "../../cli/backup/storage.ts";
 import { parseCount } from "../../cli/global-options.ts";
+import { positionOf } from "../../client/router.ts";
 import { BENCH_PORT_OFFSET, type Cluster, prepareCheckout, startCluster } from "../cluster.ts";
 import { buildGenerator, countOutcomes, runLoad, runProgram, STORED_KEYS } from "../generator.ts";
 import { preload } from "../preload.ts";
@@ -32,6 +33,7 @@ const { bucket } = STORED_KEYS;
 const VALUE_BYTES = 200;
 const SEGMENTS_PER_DAY = 1_440;
 const MINUTE_MS = 60_000;
+const WARM_UP_MS = 20_000;
 
 async function measureArchiver({ cluster, directory, cli, keys, interrupted }: Scene): Promise<void> {
   await buildGenerator();
@@ -44,26 +46,24 @@ async function measureArchiver({ cluster, directory, cli, keys, interrupted }: S
   const done = Promise.withResolvers<void>();
   const flags = { ...STORED_KEYS, "value-bytes": VALUE_BYTES, keys, rates: "500", connections: 64 };
   const load = runLoad(cluster, { mode: "overwrite", ...flags }, interrupted, done.promise);
-  // Each window begins half a minute after its reader, and so has one whole round of the archiver.
-  const readers = {
-    archiver: archive,
-    "changes --follow": ["changes", bucket, "--now", "--follow"],
-    none: [],
-  };
-  for (const [reader, args] of Object.entries(readers)) {
-    const child =
-      args.length === 0 ? undefined : spawn(process.execPath, [...cli, ...args], { stdio: "ignore" });
-    const cpu = (): number[] =>
-      [pids, child === undefined ? [] : [child.pid!]].map((each) => cpuSecondsOf({ pids: each }));
+  const readers = [
+    { args: archive, minutes: 2 },
+    { args: ["changes", bucket, "--now", "--follow"], minutes: 1 },
+  ];
+  for (const { args, minutes } of readers) {
+    const child = spawn(process.execPath, [...cli, ...args], { stdio: ["ignore", "ignore", "inherit"] });
+    const cpu = (): number[] => [pids, [child.pid!]].map((each) => cpuSecondsOf({ pids: each }));
     try {
-      await sleep(MINUTE_MS / 2, undefined, { signal: interrupted });
+      await sleep(WARM_UP_MS, undefined, { signal: interrupted });
       const before = cpu();
-      await sleep(MINUTE_MS, undefined, { signal: interrupted });
-      const [nodeSeconds, readerSeconds] = cpu().map((seconds, i) => (seconds - before[i]!).toFixed(1));
+      await sleep(minutes * MINUTE_MS, undefined, { signal: interrupted });
+      const [nodes, reader] = cpu().map((seconds, i) => ((seconds - before[i]!) / minutes).toFixed(1));
+      console.log(`${args[0]}: ${nodes} s of CPU time a minute in the nodes, and ${reader} s in the reader`);
       const [catalog] = await readCatalogs(new DirectoryStorage(location));
-      console.log({ reader, nodeSeconds, readerSeconds, ...catalog!.timeline(Date.now()).ranges.at(-1) });
+      const points = catalog!.intact.filter((each) => isPoint(each)).map(({ id }) => endOf(id));
+      if (args === archive) console.log(`points until ${new Date().toISOString()}:`, points);
     } finally {
-      if (child?.kill()) await once(child, "close");
+      if (child.kill()) await once(child, "close");
     }
   }
   done.resolve();
@@ -78,15 +78,8 @@ async function measureRestores({ cluster, directory, cli, keys, interrupted }: S
   const sources = { backup: [], point: ["--at", new Date().toISOString(), "--source-cluster", "source"] };
   const reportMemory = "process.on('exit', () => console.log(process.resourceUsage().maxRSS))";
   for (const [source, args] of Object.entries(sources)) {
-    await cluster.cli("local", "wipe", "--dir", join(directory, "nodes"));
-    await cluster.cli(
-      "local",
-      "up",
-      "--dir",
-      join(directory, "nodes"),
-      "--port-offset",
-      `${BENCH_PORT_OFFSET}`,
-    );
+    for (const step of [["wipe"], ["up", "--port-offset", String(BENCH_PORT_OFFSET)]])
+      await runProgram(process.execPath, [...cli, "local", ...step, "--dir", join(directory, "nodes")]);
     const startMs = performance.now();
     const command = [`--import=data:text/javascript,${reportMemory}`, ...cli, ...restore, ...args];
     const output = await runProgram(process.execPath, [...command, "--bucket", bucket], interrupted);
@@ -124,10 +117,17 @@ async function writeCopies(
   };
   const id = createBackupId(new Date(startMs));
   const files: BackupFile[] = [];
+  // A scan has this order, in which the nodes also store keys faster.
+  const inRingOrder = Array.from({ length: keys }, (_, key) => ({
+    key,
+    position: positionOf(Buffer.from(bucket), Buffer.from(`key-${key}`)),
+  }))
+    .sort((a, b) => Buffer.compare(a.position, b.position))
+    .map(({ key }) => key);
   const keysPerFile = Math.ceil(FILE_BYTES / line(keys).length);
   for (let first = 0; first < keys; first += keysPerFile) {
     const length = Math.min(keysPerFile, keys - first);
-    const lines = Buffer.from(Array.from({ length }, (_, i) => line(first + i)).join(""));
+    const lines = Buffer.from(Array.from({ length }, (_, i) => line(inRingOrder[first + i]!)).join(""));
     await append(lines, startMs + files.length);
     const bytes = await createEncrypter(encryptedTo).encrypt(await compressLines(lines));
     const name = `data/${clusterId}/${id}/${files.length}.jsonl.gz.age`;
