@@ -21,6 +21,8 @@ const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
 /** Pages, each with a pattern for the results that its text promises, in order. */
 const WALKTHROUGHS = {
+  "docs/backups.md":
+    /^\["book"\][^]*"user":"cluster"[^]*^restored 2 keys\n\{"tea":1\}[^]*^restored 2 keys\n\{"jam":2\}[^]*^restored 1 keys$[^]*\["book"\]\{"bucket":"carts","key":"alice",/m,
   "docs/conditions.md":
     /^204\n412\ntaken by 17\n5 tickets sold\n204\nworker-1 has token \d+\nworker-2 has token \d+$/m,
   "docs/watches-and-feeds.md#follow-a-bucket":
@@ -40,7 +42,6 @@ curl -sSf --retry 60 --retry-delay 1 --retry-connrefused -o /dev/null http://127
 /** The other pages and sections under test, each with a pattern for the last line that its commands print. */
 const PAGES = {
   "docs/security.md#the-audit-log": /"user":"cluster".*"name":"ada"/,
-  "docs/how-to/backups.md": /^\["book"\]\{"bucket":"carts","key":"alice",/,
   "docs/how-it-works.md#choose-r-and-w": /^on$/,
   "docs/watches-and-feeds.md#watch-a-key": /^\{"newCheckout":true\}$/,
   "docs/recipes.md#keep-an-inbox-in-order": /^2026-12-20T17:45:00Z_90c1$/,
@@ -50,7 +51,6 @@ const PAGES = {
   "docs/install.md#on-your-own-machine": /^hello$/,
   "docs/recipes.md#find-a-value-by-a-second-attribute": /^ada$/,
   "docs/recipes.md#store-sessions": /^404$/,
-  "docs/how-to/undo-a-mistake.md": /^\["pen","ink"\]\["jam"\]$/,
   "docs/users.md#manage-users": /^Clients without a password have no access\.$/,
 };
 /** Its last command needs a context that an earlier one prints. */

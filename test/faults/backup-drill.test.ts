@@ -17,7 +17,7 @@ const COUNTERS = 20;
 const PAUSE_MS = 200;
 
 /**
- * The restore drill from docs/how-to/backups.md: an entire cluster is lost and restored into one of a
+ * The restore drill from docs/backups.md: an entire cluster is lost and restored into one of a
  * different size.
  */
 describe("cluster: restoring a lost cluster from its backup at a different size", function () {

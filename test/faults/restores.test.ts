@@ -11,7 +11,7 @@ import { StrictLoad } from "../support/load/strict-load.ts";
 
 /**
  * Restores a three-node backup into five nodes and checks the result against the table in
- * docs/how-to/backups.md and with the history checker.
+ * docs/backups.md and with the history checker.
  */
 describe("faults: restores", function () {
   this.timeout(240_000);

@@ -1,5 +1,5 @@
 /**
- * The restore drill from docs/how-to/backups.md: a cluster is lost along with its volumes, a new one of a
+ * The restore drill from docs/backups.md: a cluster is lost along with its volumes, a new one of a
  * different size is restored from the backup, and the applications resume. DRILL_KEYS sets the number of
  * keys.
  */

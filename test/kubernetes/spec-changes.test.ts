@@ -120,7 +120,7 @@ describe("kubernetes: changes to the spec", function () {
     expect(await namespace.list<CoreV1Event>("events", warnings)).to.deep.equal([]);
   });
 
-  it("moves a cluster to another namespace as docs/how-to/backups.md describes", async () => {
+  it("moves a cluster to another namespace as docs/backups.md describes", async () => {
     const request = { accessModes: ["ReadWriteOnce"], resources: { requests: { storage: "1Gi" } } };
     const claim = { apiVersion: "v1", kind: "PersistentVolumeClaim", metadata: { name: "backups" } };
     await namespace.apply({ ...claim, spec: request });
