@@ -58,7 +58,9 @@ async function measureArchiver({ cluster, directory, cli, keys, interrupted }: S
       const before = cpu();
       await sleep(minutes * MINUTE_MS, undefined, { signal: interrupted });
       const [nodes, reader] = cpu().map((seconds, i) => ((seconds - before[i]!) / minutes).toFixed(1));
-      console.log(`${args[0]}: ${nodes} s of CPU time a minute in the nodes, and ${reader} s in the reader`);
+      console.log(
+        `${args.slice(0, 2).join(" ")}: ${nodes} s of CPU time a minute in the nodes, and ${reader} s in the reader`,
+      );
       const [catalog] = await readCatalogs(new DirectoryStorage(location));
       const points = catalog!.intact.filter((each) => isPoint(each)).map(({ id }) => endOf(id));
       if (args === archive) console.log(`points until ${new Date().toISOString()}:`, points);
@@ -70,7 +72,7 @@ async function measureArchiver({ cluster, directory, cli, keys, interrupted }: S
   console.log(countOutcomes(await load));
 }
 
-async function measureRestores({ cluster, directory, cli, keys, interrupted }: Scene): Promise<void> {
+async function measureRestores({ directory, cli, keys, interrupted }: Scene): Promise<void> {
   const [location, keyFile] = [join(directory, "backups"), join(directory, "backup.key")];
   const signer = new BackupSigner(randomBytes(32));
   await writeCopies(new DirectoryStorage(location), keys, signer, await ensurePrivateKey(keyFile));
