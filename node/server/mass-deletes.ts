@@ -20,9 +20,13 @@ interface MassDeletesDeps {
   readonly timers: Pick<Timers, "after">;
   /** Cluster time, in milliseconds since the Unix epoch. */
   readonly nowMs: () => number;
+  readonly memberCount: () => number;
 }
 
+/** In the whole cluster. Clients spread their requests, so each node looks for its share of them. */
 export const MIN_AUDITED_DELETES = 100;
+/** In a large cluster, a smaller share would report ordinary deletes. */
+const MIN_SHARE = 10;
 /** Deletes that go on for longer get an entry this often. */
 const WINDOW_MS = 60_000;
 /** A burst has ended after this long without a delete. */
@@ -73,7 +77,7 @@ export class MassDeletes {
 
   /** Writes the entries that are due, without waiting for a pause. Call this at shutdown. */
   flush(): void {
-    for (const count of this.#counts.values()) if (isAudited(count)) this.#report(count);
+    for (const count of this.#counts.values()) if (this.#isAudited(count)) this.#report(count);
     this.#counts.clear();
   }
 
@@ -102,12 +106,17 @@ export class MassDeletes {
     for (const [name, count] of this.#counts) {
       const hasPaused = monotonicMs - count.lastMs >= PAUSE_MS;
       const isOld = monotonicMs - count.firstMs >= WINDOW_MS;
-      if (isAudited(count) && (hasPaused || isOld)) {
+      if (this.#isAudited(count) && (hasPaused || isOld)) {
         this.#report(count);
         if (hasPaused) this.#counts.delete(name);
         else this.#counts.set(name, newCount({ ...count, isSequel: true }));
       } else if (hasPaused && (isOld || count.isSequel)) this.#counts.delete(name);
     }
+  }
+
+  #isAudited({ deletes, isFlush, isSequel }: Count): boolean {
+    const share = Math.max(MIN_SHARE, MIN_AUDITED_DELETES / this.#deps.memberCount());
+    return deletes >= (isFlush || isSequel ? 1 : share);
   }
 
   #report({ user, bucket, sources, isFlush, deletes, firstMs, lastMs }: Count): void {
@@ -143,10 +152,6 @@ function addSource<Source extends { deletes: number }>(
       [...sources].reduce((least, each) => (each[1].deletes < least[1].deletes ? each : least))[0],
     );
   sources.set(name, source);
-}
-
-function isAudited({ deletes, isFlush, isSequel }: Count): boolean {
-  return deletes >= (isFlush || isSequel ? 1 : MIN_AUDITED_DELETES);
 }
 
 /** A failed delete counts if it may have been applied. The result of a Redis script does not show what it deleted. */

@@ -13,14 +13,17 @@ describe("audit of mass deletes", () => {
   let loop: EventLoop;
   let lines: LogLine[];
   let audited: MassDeletes;
+  let members: number;
 
   beforeEach(() => {
     [loop, lines] = [new EventLoop(SeededRandom.fromSeed(1)), []];
+    members = 1;
     audited = new MassDeletes({
       audit: new AuditLog((line) => lines.push(line)),
       clock: { monotonicMs: () => loop.nowMs },
       timers: loop,
       nowMs: () => 1_000_000 + loop.nowMs,
+      memberCount: () => members,
     });
   });
 
@@ -44,6 +47,16 @@ describe("audit of mass deletes", () => {
         { result: result as Result, trace: undefined, ...times },
       );
   }
+
+  it("notices a burst that is spread over the nodes", async () => {
+    members = 3;
+    remove(33, { bucket: "less" });
+    remove(34, { bucket: "share" });
+    await wait(1_500);
+    expect(lines.map(({ message }) => message)).to.deep.equal([
+      "ada from 10.0.0.1 deleted 34 keys in bucket share",
+    ]);
+  });
 
   it("writes one entry for a burst, from the arrival of its first delete, and names the busiest address", async () => {
     await wait(100);
