@@ -45,7 +45,7 @@ export function buildBatchCall(
 function encodeBody(operations: readonly BatchOperation[]): Uint8Array {
   const encoded = operations.map((operation) => {
     // The node refuses a condition in a batch, but JSON would drop an undefined one, so check for that here.
-    assertDefined("an operation in a batch", operation, ["ifMatch", "ifAbsent"]);
+    assertDefined("an operation in a batch", operation, ["ifMatch", "ifAbsent", "writtenBefore"]);
     const context = "context" in operation ? contextOf(operation) : undefined;
     // With an undefined `sort`, this would delete the key instead of an item. A context prevents that mistake, because
     // it is valid only for its own key or item.
@@ -190,7 +190,13 @@ export type BatchOperation = Omit<BucketKey, "key"> & { readonly key: Key } & (
         /** Lets the application retry this put in another batch. Default: derived from the batch's ID. */
         readonly requestId?: string;
       }
-    | { readonly op: "delete"; readonly context?: string; readonly requestId?: string }
+    | {
+        readonly op: "delete";
+        readonly context?: string;
+        /** Instead of `context`: deletes only a key whose last write is known to be before this cluster time. */
+        readonly writtenBefore?: Date;
+        readonly requestId?: string;
+      }
     | { readonly op: "renew"; readonly ttlSeconds: number }
   );
 

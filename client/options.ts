@@ -176,6 +176,8 @@ export interface Page<T> extends Omissions {
   readonly next: string | undefined;
   /** From `scan`: about how many bytes of expired documents, which are still on disk, the page has passed over. Absent if 0. */
   readonly expiredBytes?: number;
+  /** How many keys `writtenBefore` has left out only because they may have been renewed. Absent if 0. */
+  readonly renewable?: number;
 }
 
 export interface BucketKey {
@@ -250,6 +252,8 @@ export interface ScanOptions extends CallOptions {
   readonly bucket?: Name;
   /** Returns only the keys with this prefix, and their items. */
   readonly prefix?: Name | undefined;
+  /** Returns only the keys and items whose last write is known to be before this cluster time. */
+  readonly writtenBefore?: Date | undefined;
   /** The `next` cursor of the previous page. */
   readonly after?: string | undefined;
   /** The maximum number of keys per page: 1 to 1,000, or up to 10,000 without values. */
@@ -311,7 +315,7 @@ const OPTIONS = {
   range: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit"],
   watchRange: [...CALL, "r", "from", "to", "prefix", "reverse", "after", "limit", "onError"],
   deleteRange: [...CALL, "r", ...WRITE, "from", "to", "prefix", "all"],
-  scan: [...CALL, "r", "requestId", "bucket", "prefix", "after", "limit", "shard"],
+  scan: [...CALL, "r", "requestId", "bucket", "prefix", "writtenBefore", "after", "limit", "shard"],
   changes: [...CALL, "after", "start", "limit", "values", "onError"],
 } satisfies Record<string, readonly string[]>;
 

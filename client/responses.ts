@@ -140,16 +140,17 @@ function parseKeyPage(response: HttpResponse, meta: RequestMeta): KeyPage {
   return { ...rest, progress };
 }
 
-function parseRecordPage(response: HttpResponse, meta: RequestMeta): Page<Entry> {
-  const { page, ...rest } = parsePage(response, meta, { list: "records", parseItem: parseEntry });
-  const { expiredBytes } = page;
-  return { ...rest, ...(typeof expiredBytes === "number" && { expiredBytes }) };
-}
-
-/** Parses a scan page without values. */
-function parseBucketKeyPage(response: HttpResponse, meta: RequestMeta): Page<BucketKey> {
-  const { page: _, ...rest } = parsePage(response, meta, { list: "records", parseItem: parseBucketKey });
-  return rest;
+function parseScanPage<T>(
+  result: CallResult & RequestMeta,
+  parseItem: (item: unknown) => T | undefined,
+): Page<T> {
+  const { page, ...rest } = parsePage(result.response, result, { list: "records", parseItem });
+  const { expiredBytes, renewable } = page;
+  return {
+    ...rest,
+    ...(typeof expiredBytes === "number" && { expiredBytes }),
+    ...(typeof renewable === "number" && { renewable }),
+  };
 }
 
 export function parsePage<T>(
@@ -241,18 +242,34 @@ export class Scanner {
   async records(options: ScanOptions): Promise<Page<Entry>> {
     assertOptions("scan", options);
     const result = await this.#read("/v1/scan", scanQuery(options), options);
-    return parseRecordPage(result.response, result);
+    return parseScanPage(result, parseEntry);
   }
 
   async bucketKeys(options: ScanOptions): Promise<Page<BucketKey>> {
     assertOptions("scan", options);
     const result = await this.#read("/v1/scan", `${scanQuery(options)}&values=false`, options);
-    return parseBucketKeyPage(result.response, result);
+    return parseScanPage(result, parseBucketKey);
   }
 }
 
-function scanQuery({ bucket, prefix = "", after, limit = 1_000, r, shard }: ScanOptions): string {
+function scanQuery({
+  bucket,
+  prefix = "",
+  writtenBefore,
+  after,
+  limit = 1_000,
+  r,
+  shard,
+}: ScanOptions): string {
   const escaped = bucket === undefined ? undefined : pathSegment(bucket, "bucket");
   const start = prefix.length === 0 ? undefined : pathSegment(prefix, "key");
-  return buildQuery({ limit, bucket: escaped, prefix: start, after, r, ...shard });
+  return buildQuery({
+    limit,
+    bucket: escaped,
+    prefix: start,
+    written_before_ms: writtenBefore?.getTime(),
+    after,
+    r,
+    ...shard,
+  });
 }

@@ -5,6 +5,7 @@ import type { BatchOperation, DynamoClient } from "../../client/client.ts";
 import type { BucketKey, Page, ScanOptions } from "../../client/options.ts";
 import { bucketKind, FLUSH_REQUEST_PREFIX } from "../../common/api/http.ts";
 import { fetchQuorums, PageReader, settleHints } from "../backup/completeness.ts";
+import { formatExactDuration, parseSeconds } from "../duration.ts";
 import { initialCursors, scanProgress, scanSegments } from "../export/export.ts";
 import { globalOptions, type GlobalOptions, openAdmins, openClient } from "../global-options.ts";
 import { type CliIo, confirm, EXIT, type ExitCode, reportUnreadable, UsageError } from "../io.ts";
@@ -17,6 +18,8 @@ import { SCAN_COST_HELP } from "./list.ts";
 
 interface ClearFlags {
   readonly prefix?: string;
+  /** In seconds. */
+  readonly olderThan?: number;
   readonly dryRun: boolean;
   readonly yes: boolean;
 }
@@ -25,9 +28,14 @@ interface ClearFlags {
 export function addBucketClearCommand(parent: Command, io: CliIo, exit: (code: ExitCode) => void): void {
   parent
     .command("clear")
-    .description("delete all keys and items of a bucket; its settings are not affected")
+    .description("delete all keys and items of a bucket, or the old ones; its settings are not affected")
     .argument("<bucket>")
     .option("--prefix <text>", "delete only keys with this prefix, and their items", parsePrefix)
+    .option(
+      "--older-than <duration>",
+      "delete only what has not been written for this long, such as 30d",
+      parseSeconds,
+    )
     .option("--dry-run", "list what would be deleted, and change nothing", false)
     .option("-y, --yes", "do not ask for the bucket's name", false)
     .addHelpText("after", clearHelp)
@@ -39,21 +47,24 @@ export function addBucketClearCommand(parent: Command, io: CliIo, exit: (code: E
         throw new UsageError(
           "pass --admin too, because only the admin port shows writes that are still hints",
         );
-      const { prefix, dryRun, yes, output } = options;
+      const { prefix, olderThan, dryRun, yes, output } = options;
       const keys = prefix === undefined ? "ALL keys" : `the keys that start with ${JSON.stringify(prefix)}`;
-      const question = `This deletes ${keys} in bucket ${bucket}, and their items. Type the bucket's name to proceed:`;
+      const age =
+        olderThan === undefined
+          ? ""
+          : `, unless they were written in the last ${formatExactDuration(olderThan)}`;
+      const question = `This deletes ${keys} in bucket ${bucket}, and their items${age}. Type the bucket's name to proceed:`;
       if (!(await confirm(io, { question, yes: yes || dryRun, answer: bucket })))
         throw new UsageError("nothing was deleted, because that is not the bucket's name");
       const changes = dryRun ? new ChangeList(io, output) : undefined;
-      const { deleted, warnings, unreadable } = await clear(bucket, options, changes, io);
+      const { warnings, unreadable, ...counts } = await clear(bucket, options, changes, io);
       const summary = {
-        deleted,
+        ...(olderThan === undefined ? { deleted: counts.deleted } : counts),
         complete: warnings.length + unreadable === 0,
         warnings,
         unreadable: unreadable || undefined,
       };
-      const hint = deleted === 0 ? "; `dynamokv bucket stats` lists the buckets that have some" : "";
-      const text = `deleted ${deleted} keys and items${hint}\n`;
+      const text = formatCounts(counts);
       if (changes === undefined) io.out(output === "json" ? `${JSON.stringify(summary)}\n` : text);
       else changes.end(summary, text);
       const code = reportUnreadable(unreadable, io);
@@ -65,6 +76,27 @@ export function addBucketClearCommand(parent: Command, io: CliIo, exit: (code: E
     });
 }
 
+interface Counts {
+  /** With --older-than, the cluster time before which a key must have been written. */
+  writtenBefore?: Date;
+  deleted: number;
+  /** Old keys that stay because they may have been renewed, and those that have changed since the scan. */
+  renewable: number;
+  changed: number;
+}
+
+function formatCounts({ writtenBefore, deleted, renewable, changed }: Counts): string {
+  const hint = deleted === 0 ? "; `dynamokv bucket stats` lists the buckets that have some" : "";
+  const age = writtenBefore && ` that were last written before ${writtenBefore.toISOString()}`;
+  return [
+    `deleted ${deleted} keys and items${age ?? hint}\n`,
+    renewable === 0
+      ? ""
+      : `kept ${renewable} whose age is unknown, because they can be renewed; they expire by their TTL\n`,
+    changed === 0 ? "" : `skipped ${changed} that were written or deleted meanwhile\n`,
+  ].join("");
+}
+
 type Found = BucketKey & { readonly context?: string };
 
 /** @param changes for a dry run, which lists the keys there instead of deleting them */
@@ -73,24 +105,30 @@ async function clear(
   options: GlobalOptions & ClearFlags,
   changes: ChangeList | undefined,
   io: CliIo,
-): Promise<{ deleted: number; warnings: readonly string[]; unreadable: number }> {
+): Promise<Counts & { warnings: readonly string[]; unreadable: number }> {
   // A page that lacks an owner must fail at once, so that it can be read from the others.
   const client = openClient(options, { retries: 0 });
   const admins = await openAdmins(options);
   const progress = new ScanProgress(io, changes === undefined ? "deleting" : "listing");
-  let deleted = 0;
+  const counts: Counts = { deleted: 0, renewable: 0, changed: 0 };
   let unreadable = 0;
   try {
     const ring = await awaitCluster(() => fetchVerifiedRing(client, admins), io);
     const fetchCluster = () => withRetries(() => callAnyMember(admins, (admin) => admin.cluster()));
     const quorums = await fetchQuorums(ring, fetchCluster);
     const evidence = await settleHints(ring, fetchCluster, quorums);
+    if (options.olderThan !== undefined) {
+      const now = await withRetries(() => client.time());
+      counts.writtenBefore = new Date(Math.max(0, now.getTime() - 1_000 * options.olderThan));
+    }
+    const { writtenBefore } = counts;
     // In a bucket of values, a delete needs the scan's context to cover a version that only one owner has. In the other
-    // kinds of bucket, a delete without a context removes everything earlier, so the keys are enough.
+    // kinds of bucket, a delete without a context removes everything earlier, so the keys are enough. They are also
+    // for an old key, which the node reads again to check its age.
     const scan = (page: ScanOptions): Promise<Page<Found>> =>
-      bucketKind(bucket) === "values"
+      bucketKind(bucket) === "values" && writtenBefore === undefined
         ? client.scan({ ...page, bucket, prefix: options.prefix })
-        : client.scanKeys({ ...page, bucket, prefix: options.prefix });
+        : client.scanKeys({ ...page, bucket, prefix: options.prefix, writtenBefore });
     const pages = new PageReader({ scan, fetchCluster, evidence, ...quorums });
     const cursors = initialCursors();
     await scanSegments(
@@ -100,17 +138,21 @@ async function clear(
         unreadable += page.unreadable ?? 0;
         // The nodes have applied the prefix, but a proxy that drops it must not cost the whole bucket.
         const selected = page.items.filter(({ key }) => startsWith(key, options.prefix ?? ""));
-        if (changes === undefined) await deleteAll(client, selected);
-        else for (const name of selected) changes.add("delete", name);
-        deleted += selected.length;
+        const changed = changes === undefined ? await deleteAll(client, selected, writtenBefore) : 0;
+        for (const name of selected) changes?.add("delete", name);
+        counts.deleted += selected.length - changed;
+        counts.changed += changed;
+        counts.renewable += page.renewable ?? 0;
         if (changes === undefined || !io.stdoutIsTerminal)
-          progress.show(scanProgress(cursors), () => `${deleted} keys and items`);
+          progress.show(scanProgress(cursors), () => `${counts.deleted} keys and items`);
       },
     );
-    return { deleted, warnings: pages.evidence.warnings, unreadable };
+    return { ...counts, warnings: pages.evidence.warnings, unreadable };
   } catch (error) {
-    if (changes === undefined && deleted > 0)
-      io.err(`Stopped after at least ${deleted} keys and items. Repeat the command to delete the rest.\n`);
+    if (changes === undefined && counts.deleted > 0)
+      io.err(
+        `Stopped after at least ${counts.deleted} keys and items. Repeat the command to delete the rest.\n`,
+      );
     throw error;
   } finally {
     progress.close();
@@ -122,19 +164,31 @@ async function clear(
 /** The limit of the batch API. */
 const BATCH_KEYS = 100;
 
-/** Rejects once no delete has succeeded for a minute, or if one is refused. */
-async function deleteAll(client: DynamoClient, found: readonly Found[]): Promise<void> {
+/**
+ * Returns how many keys were no longer old. Rejects once no delete has succeeded for a minute, or if one is refused.
+ */
+async function deleteAll(
+  client: DynamoClient,
+  found: readonly Found[],
+  writtenBefore: Date | undefined,
+): Promise<number> {
   const pending = found.map(({ bucket, key, sort, context }): BatchOperation => ({
     op: "delete",
     bucket,
     key,
     ...(sort !== undefined && { sort }),
     ...(context !== undefined && { context }),
+    ...(writtenBefore !== undefined && { writtenBefore }),
   }));
-  while (pending.length > 0)
-    await retryBatch(client, pending.splice(0, BATCH_KEYS), {
+  let changed = 0;
+  while (pending.length > 0) {
+    const results = await retryBatch(client, pending.splice(0, BATCH_KEYS), {
       requestId: FLUSH_REQUEST_PREFIX + randomUUID(),
+      isResult: ({ code }) => code === "precondition_failed",
     });
+    changed += [...results.values()].filter(({ error }) => error !== undefined).length;
+  }
+  return changed;
 }
 
 const clearHelp = `${SCAN_COST_HELP}
@@ -144,8 +198,12 @@ sure of that, or if some keys have no intact copy, the exit code is 7.
 Values that clients write meanwhile can survive, so stop them first. It is safe to
 interrupt and repeat, and works at a full quota. Database files reuse the space, but do not shrink.
 
+With --older-than, the age of a key or item counts from the newest write, update or import of any of its siblings. It
+stays if it is written meanwhile, or if it can be renewed, because a renewal leaves no time.
+
 Only a backup can undo it: dynamokv restore --from LOCATION --bucket BUCKET --missing
 
 Examples:
   dynamokv bucket clear carts --prefix test- --dry-run
+  dynamokv bucket clear carts --older-than 30d --dry-run
   dynamokv bucket clear carts --yes`;

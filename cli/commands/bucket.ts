@@ -67,6 +67,7 @@ With --output json, "buckets" has the settings, and "usage" has the usage of tho
       await runAndClose(admins, async () =>
         show(await updateBuckets(admins, (buckets) => withSettings(buckets, name, flags)), options),
       );
+      if (flags.ttl !== undefined) io.err(ttlNotice(name, flags.ttl));
     });
   bucket
     .command("reset")
@@ -85,6 +86,14 @@ With --output json, "buckets" has the settings, and "usage" has the usage of tho
     });
   addBucketStatsCommand(bucket, io, exit);
   addBucketClearCommand(bucket, io, exit);
+}
+
+function ttlNotice(bucket: string, ttlSeconds: number): string {
+  const notice = "Existing keys keep their expiry";
+  if (ttlSeconds === 0) return `${notice}.\n`;
+  const word = /^\w[\w.-]*$/.test(bucket) ? bucket : "BUCKET";
+  const command = `dynamokv bucket clear ${word} --older-than ${formatExactDuration(ttlSeconds)} --dry-run`;
+  return `${notice}, and those without one never expire. To find the old ones: ${command}\n`;
 }
 
 const SIZE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];
@@ -189,8 +198,9 @@ function formatQuotas({ quotaBytes, quotaKeys }: Pick<BucketSettings, "quotaByte
 }
 
 const setHelp = `
-Settings apply to future puts, and existing values are not changed. A put can override --ttl, but is refused if it
-asks to outlive --max-age. Restores and imports are not limited. A Redis database takes no --max-age.
+Settings apply to future puts. Existing keys keep their expiry; \`dynamokv bucket clear --older-than\` deletes old ones.
+A put can override --ttl, but is refused if it asks to outlive --max-age. Restores and imports are not limited.
+A Redis database takes no --max-age.
 On Kubernetes, set spec.buckets of the DynamoCluster instead, because the operator reverts other changes.
 A bucket's kind is no setting, but follows from its name: NAME.doc has documents, NAME.lww and redis.N have
 last-write-wins values, and any other has values with siblings. To change it, see \`dynamokv import --help\`.

@@ -64,7 +64,17 @@ export const BatchOperation = Type.Union([
     { title: "BatchPut", ...closed },
   ),
   Type.Object(
-    { op: Type.Literal("delete"), ...keyFields, context, requestId },
+    {
+      op: Type.Literal("delete"),
+      ...keyFields,
+      context,
+      writtenBefore: Type.Optional(
+        time(
+          "Instead of a context: deletes the key only if its last write is known to be before this time, and spares concurrent writes. Otherwise the result is 412.",
+        ),
+      ),
+      requestId,
+    },
     { title: "BatchDelete", ...closed },
   ),
   Type.Object({ op: Type.Literal("renew"), ...keyFields, ttlSeconds }, { title: "BatchRenew", ...closed }),

@@ -452,6 +452,7 @@ const SCAN_PARAMETERS = [
   "prefix",
   "limit",
   "values",
+  "written_before_ms",
   "after",
   "segment",
   "segments",
@@ -509,7 +510,9 @@ export function parsePageTarget(target: string, maxTimeoutMs: number): PageReque
     max: projection === "records" ? MAX_LIMIT_WITH_VALUES : MAX_LIMIT,
   });
   const cursor = parseCursor(params);
-  return { bucket: bucketName, prefix, ...cursor, limit: limit ?? DEFAULT_LIMIT, projection, options };
+  const writtenBeforeMs = parseIntegerParam(params, "written_before_ms", { min: 0, max: MAX_TIME_MS });
+  const filter = { bucket: bucketName, prefix, ...(writtenBeforeMs !== undefined && { writtenBeforeMs }) };
+  return { ...filter, ...cursor, limit: limit ?? DEFAULT_LIMIT, projection, options };
 }
 
 /** See coordinator/scan/buckets.ts. */

@@ -130,6 +130,29 @@ describe("cluster: the age of keys and the size of buckets", () => {
     );
   });
 
+  it("clears the keys that a new default TTL does not reach, by their age", async () => {
+    const redis = new Redis(`redis://${nodes[0]!.redis}`);
+    await redis.mset("old", "1", "counted", "1");
+    await client.put("redis.0", "renewable", 1, { ttlSeconds: 600, maxAgeSeconds: 6_000 });
+    const { err } = await run(0, "bucket", "set", "redis.0", "--ttl", "3s");
+    const advice = /^Existing keys keep their expiry.*: dynamokv (.*)$/m.exec(err)![1]!.split(" ");
+    await sleep(3_500);
+    await run(0, "bucket", "reset", "redis.0");
+    await redis.incr("counted");
+    expect((await run(0, ...advice)).out).to.match(
+      /^delete +redis\.0\/old\nDry run.*\ndeleted 1 .*\nkept 1 whose age/,
+    );
+    expect(await redis.exists("old")).to.equal(1);
+    expect(await json(0, ...advice.slice(0, -1), "--yes")).to.include({
+      deleted: 1,
+      renewable: 1,
+      changed: 0,
+    });
+    expect(await redis.keys("*")).to.have.members(["counted", "renewable"]);
+    expect((await run(0, "inspect", "redis.0", "old")).out).to.match(/^The key was deleted between 20/);
+    redis.disconnect();
+  });
+
   it("estimates the sizes of buckets for the CLI and the metrics, also while a node is down", async () => {
     for (let i = 0; i < 30; i++)
       await client.batch(

@@ -513,6 +513,9 @@ export const SCAN: Operation = {
       maximum: 10_000,
     }),
     booleanQuery("values", "Set to `false` to omit the values."),
+    query("written_before_ms", "Selects the keys whose last write is known to be before this Unix time.", {
+      minimum: 0,
+    }),
     AFTER,
     query("segment", "Zero-based index of the segment to scan.", {
       minimum: 0,

@@ -124,6 +124,12 @@ export const ScanPage = Type.Object(
           "Approximate size of one replica of the expired documents that this page has passed over. Omitted if 0.",
       }),
     ),
+    renewable: Type.Optional(
+      Type.Integer({
+        description:
+          "How many keys `written_before_ms` has left out only because they may have been renewed. Omitted if 0.",
+      }),
+    ),
     unreadable,
   },
   { title: "ScanPage" },

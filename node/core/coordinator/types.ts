@@ -170,6 +170,8 @@ export interface PageRequest {
    * "buckets" returns only the names of all buckets, and has cursors of its own (scan/buckets.ts).
    */
   readonly projection: "buckets" | "keys" | "names" | "metadata" | "records";
+  /** Selects the keys whose last write is known to be before this cluster time (version/age.ts). */
+  readonly writtenBeforeMs?: number | undefined;
   readonly options: RequestOptions;
   /** See `ClientRequest`. */
   readonly reservation?: Reservation | undefined;
@@ -227,6 +229,8 @@ export interface DeleteRequest extends ClientRequest, WriteAttempt {
   readonly precondition?: Precondition | undefined;
   /** If undefined, the node first reads the key with R and deletes the versions that it finds. */
   readonly context: Uint8Array | undefined;
+  /** A cluster time, instead of a context or a precondition. See delete-old.ts. */
+  readonly writtenBeforeMs?: number | undefined;
 }
 
 export type WriteResult =
@@ -288,6 +292,8 @@ export type PageResult =
       readonly next: Uint8Array | undefined;
       /** The size of the records of expired documents that the page has passed over. Absent if 0, or in a listing of keys. */
       readonly expiredBytes?: number;
+      /** How many keys `writtenBeforeMs` has left out only because they may have been renewed. Absent if 0. */
+      readonly renewable?: number;
     })
   | RequestError;
 

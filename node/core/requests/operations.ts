@@ -102,7 +102,12 @@ const OPERATIONS: { readonly [O in RequestHead["op"]]: Operation<Extract<Request
     needs: () => BOTH,
     addsData: ({ operations }) => operations.some(({ op }) => op !== "remove" && op !== "take"),
   },
-  delete: { class: "write", needs: ({ precondition }) => (precondition ? BOTH : WRITE), isUncombined: true },
+  delete: {
+    class: "write",
+    needs: ({ precondition, writtenBeforeMs }) =>
+      precondition || writtenBeforeMs !== undefined ? BOTH : WRITE,
+    isUncombined: true,
+  },
   renew: { class: "write", needs: () => WRITE, isUncombined: true },
   deleteRange: { class: "write", needs: () => BOTH },
   conditional: { class: "write", needs: () => BOTH, addsData: ({ operations }) => operations.some(addsData) },

@@ -77,7 +77,8 @@ function checkConcurrentValue({
   deletedMs,
   rank,
 }: Sibling): string | undefined {
-  if (originMs !== undefined || deletedMs !== undefined) return "a sibling has times of last-write-wins";
+  if (deletedMs !== undefined) return "a sibling has times of last-write-wins";
+  if (originMs !== undefined && (tombstone || rank)) return "a sibling that is no copy has an origin";
   return tombstone && rank?.step !== 0 && lifetime.renewableUntilMs !== 0
     ? "a tombstone that deletes only what it has seen delays its collection"
     : undefined;

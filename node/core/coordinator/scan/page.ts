@@ -7,6 +7,7 @@ import { type ListQuery, type PageRead, type PageRow, partitionsIn } from "../..
 import type { Endpoint } from "../../rpc/endpoint.ts";
 import { type FencedRequest, isRingOutdated, type OutdatedRing } from "../../rpc/replica-endpoints.ts";
 import { decodeFully } from "../../storage/rows.ts";
+import { lastChangeMs, lastWriteMs } from "../../version/age.ts";
 import { EncodedRecord } from "../../version/context.ts";
 import { kindOf, visibleLifetimes } from "../../version/kind.ts";
 import type { KeyRecord } from "../../version/record.ts";
@@ -37,7 +38,10 @@ export function readPage(source: PageSource, request: PageOptions, deps: ReadDep
 
 export type PageDeps = CoordinatorDeps & { readonly pages: PageStore };
 
-type PageOptions = Pick<PageRequest, "limit" | "projection" | "options" | "reservation" | "trace">;
+type PageOptions = Pick<
+  PageRequest,
+  "limit" | "projection" | "writtenBeforeMs" | "options" | "reservation" | "trace"
+>;
 
 /** The rows that a page is read from: those with after < cursor <= through. */
 export interface PageSource {
@@ -102,6 +106,7 @@ class PageScan {
   #bytes = 0;
   #listedBytes = 0;
   #expiredBytes = 0;
+  #renewable = 0;
   #sliceStartMs = 0;
 
   constructor(source: PageSource, request: PageOptions, deps: ReadDeps) {
@@ -145,6 +150,7 @@ class PageScan {
       records: this.#records,
       next,
       ...(expiredBytes > 0 && { expiredBytes }),
+      ...(this.#renewable > 0 && { renewable: this.#renewable }),
       ...(unreadable > 0 && { unreadable }),
     };
   }
@@ -225,6 +231,7 @@ class PageScan {
   ): void {
     const { hash } = this.#deps;
     const nowMs = this.#deps.clusterTimeMs();
+    if (!this.#isOldEnough(record, nowMs)) return;
     if (this.#request.projection === "keys" || this.#request.projection === "names") {
       if (visibleLifetimes(record.decode(), nowMs).length === 0) return;
       this.#records.push({ bucket, key, siblings: [], context: undefined });
@@ -238,6 +245,16 @@ class PageScan {
     if (siblings.length === 0) return;
     this.#records.push({ bucket, key, siblings, context });
     this.#bytes += record.bytes.length;
+  }
+
+  #isOldEnough(encoded: EncodedRecord, nowMs: number): boolean {
+    const { writtenBeforeMs } = this.#request;
+    if (writtenBeforeMs === undefined) return true;
+    const record = encoded.decode();
+    if (lastWriteMs(record) < writtenBeforeMs) return true;
+    if (lastChangeMs(record) < writtenBeforeMs && visibleLifetimes(record, nowMs).length > 0)
+      this.#renewable += 1;
+    return false;
   }
 
   #plan(key: BucketKey, timeoutMs: number, pr?: number) {

@@ -75,7 +75,10 @@ describe("dynamokv bucket", () => {
 
   it("set changes only the given settings", async () => {
     const run = await bucket("set", "sessions.lww", "--ttl", "30m", "--max-age", "12h");
-    expect([run.code, run.err]).to.deep.equal([0, ""]);
+    expect(run.code).to.equal(0);
+    expect(run.err).to.match(
+      /^Existing keys keep their expiry.* clear sessions.lww --older-than 30m --dry-run\n$/,
+    );
     expect(run.out).to.match(/\nsessions.lww +last-write-wins +30m +12h +none +none\n$/);
     await bucket("set", "sessions.lww", "--ttl", "1h");
     expect(fake.buckets).to.deep.equal([
