@@ -2413,6 +2413,10 @@ spec:
           type: string
           jsonPath: .status.message
           description: Current state and any required action
+        - name: Progress
+          type: string
+          jsonPath: .status.progress
+          description: How far the running Job has come
       schema:
         openAPIV3Schema:
           type: object
@@ -2607,6 +2611,9 @@ spec:
                   type: string
                   description: Current state and any required action.
                   maxLength: 32768
+                progress:
+                  type: string
+                  description: How far the running Job has come, in steps of 10 %.
                 backup:
                   type: string
                   description: ID of the backup.
@@ -2749,6 +2756,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch, delete]
+  - apiGroups: [""]
+    # For the progress of restores.
+    resources: [pods/log]
+    verbs: [get]
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]

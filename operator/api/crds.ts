@@ -176,6 +176,7 @@ const restoreDefinition = buildCrd({
     column("Keys", "integer", ".status.keys", "Number of keys written"),
     column("Age", "date", ".metadata.creationTimestamp", "Time since creation"),
     column("Message", "string", ".status.message", "Current state and any required action"),
+    column("Progress", "string", ".status.progress", "How far the running Job has come"),
   ],
   description: "A one-time restore of a backup into a running DynamoCluster.",
   // The Job has the same name, which is used as a label value on its pods.

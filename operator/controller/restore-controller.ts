@@ -3,13 +3,13 @@ import type { Log } from "../../common/log.ts";
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import type { DynamoRestore, DynamoRestoreStatus } from "../api/v1beta1/restore.ts";
 import { type Clock, timestamp } from "../clock.ts";
-import { type ApiConnection, isConflict, isNotFound, isRejected } from "../kube/api-connection.ts";
+import { type ApiConnection, ApiError, isConflict, isNotFound, isRejected } from "../kube/api-connection.ts";
 import { type KubeClient, RESOURCES } from "../kube/client.ts";
 import type { CrdCheck } from "../kube/crd-check.ts";
 import type { EventRecorder } from "../kube/event-recorder.ts";
 import { Informer } from "../kube/informer.ts";
 import type { PolledCache } from "../kube/polled-cache.ts";
-import { finishedPods, activePod } from "../observe/state.ts";
+import { type ActivePod, finishedPods, activePod } from "../observe/state.ts";
 import { type ObservedRestore, planRestore, jobRejectedStatus } from "../plan/restore.ts";
 import { resolveRestoreLocation, restoreAccountName, restoreJob } from "../resources/jobs.ts";
 import { computeDigest, RESTORE_CONTAINER } from "../resources/metadata.ts";
@@ -192,9 +192,20 @@ export class RestoreController {
       job,
       finishedPods: finishedPods(pods, RESTORE_CONTAINER),
       activePod: active,
+      log: active && (await this.#readLog(namespace, active)),
       podError: lacksPod ? await events.findForJob(namespace, job.metadata!.uid!) : undefined,
       now,
     };
+  }
+
+  /** The log supplies only the progress, so a pod that is starting or a host that is down must not fail the reconcile. */
+  async #readLog(namespace: string, { pod }: ActivePod): Promise<string | undefined> {
+    try {
+      return await this.#options.client.tailLog({ namespace, name: pod }, RESTORE_CONTAINER);
+    } catch (error) {
+      if (error instanceof ApiError) return undefined;
+      throw error;
+    }
   }
 
   async #fetchJob({ metadata: { namespace, name } }: DynamoRestore): Promise<V1Job | undefined> {

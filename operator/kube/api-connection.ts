@@ -66,8 +66,12 @@ export class ApiConnection {
 
   /** Resolves with the parsed response body. Rejects with ApiError. */
   async json<T>(request: ApiRequest): Promise<T> {
-    const response = await this.open({ ...request, timeoutMs: request.timeoutMs ?? REQUEST_TIMEOUT_MS });
-    return JSON.parse(await readBody(response)) as T;
+    return JSON.parse(await this.text(request)) as T;
+  }
+
+  /** Resolves with the response body. Rejects with ApiError. */
+  async text(request: ApiRequest): Promise<string> {
+    return readBody(await this.open({ ...request, timeoutMs: request.timeoutMs ?? REQUEST_TIMEOUT_MS }));
   }
 
   /** Resolves as soon as the response headers arrive, so the body can be streamed. Rejects with ApiError. */

@@ -14,6 +14,9 @@ const FIELD_MANAGER = "dynamokv-operator";
  */
 const STATUS_MANAGER = "dynamokv-operator-status";
 const APPLY_CONTENT_TYPE = "application/apply-patch+yaml";
+const LOG_LINES = 30;
+const LOG_BYTES = 64 * 1024;
+const LOG_TIMEOUT_MS = 3_000;
 
 /** The object must still have this UID and, if given, this resourceVersion. */
 export interface Preconditions {
@@ -57,6 +60,13 @@ export class KubeClient {
   async *scan<T extends KubernetesObject>(resource: ResourceKind, labels: string): AsyncGenerator<T> {
     for await (const page of listPages<T>(this.#api, collectionPath(resource, ""), { labelSelector: labels }))
       yield* page.items;
+  }
+
+  /** The last lines of a container's log. Rejects with ApiError, also if its host is slow to respond. */
+  tailLog(pod: ObjectName, container: string): Promise<string> {
+    const query = `container=${container}&tailLines=${LOG_LINES}&limitBytes=${LOG_BYTES}`;
+    const path = `${objectPath(RESOURCES.pods, pod)}/log?${query}`;
+    return this.#api.text({ method: "GET", path, timeoutMs: LOG_TIMEOUT_MS });
   }
 
   /** A dry run only validates the object. */

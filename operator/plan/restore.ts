@@ -22,6 +22,8 @@ export interface ObservedRestore {
   /** The Job's finished pods, newest first. */
   readonly finishedPods: readonly FinishedPod[];
   readonly activePod: ActivePod | undefined;
+  /** The end of the active pod's log. */
+  readonly log?: string | undefined;
   /** The API server's error, if it rejected the Job's pod. */
   readonly podError?: string | undefined;
   /** An RFC 3339 timestamp. */
@@ -118,8 +120,16 @@ function statusFromJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStat
     return buildStatus(observed, "Running", { message: `${activePod.pod}: ${activePod.problem}`, startTime });
   const previousAttempt =
     last === undefined ? "" : `. An earlier attempt failed: ${describeFailure(last, summary)}`;
-  return buildStatus(observed, "Running", { message: RESTORING_KEYS + previousAttempt, startTime });
+  const progress = observed.log?.match(PROGRESS_LINE)?.at(-1);
+  return buildStatus(observed, "Running", {
+    message: RESTORING_KEYS + previousAttempt,
+    startTime,
+    ...(progress === undefined ? {} : { progress }),
+  });
 }
+
+/** What cli/progress.ts prints at every 10 %. Other lines can name keys, which do not belong in a status. */
+const PROGRESS_LINE = /^[a-z ]{1,40}: \d{1,3} %[\w ,.]{0,200}$/gm;
 
 const RESTORING_KEYS = "restoring keys";
 

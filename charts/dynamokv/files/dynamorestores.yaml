@@ -44,6 +44,10 @@ spec:
           type: string
           jsonPath: .status.message
           description: Current state and any required action
+        - name: Progress
+          type: string
+          jsonPath: .status.progress
+          description: How far the running Job has come
       schema:
         openAPIV3Schema:
           type: object
@@ -238,6 +242,9 @@ spec:
                   type: string
                   description: Current state and any required action.
                   maxLength: 32768
+                progress:
+                  type: string
+                  description: How far the running Job has come, in steps of 10 %.
                 backup:
                   type: string
                   description: ID of the backup.

@@ -34,6 +34,10 @@ rules:
     resources: [pods]
     verbs: [get, list, watch, delete]
   - apiGroups: [""]
+    # For the progress of restores.
+    resources: [pods/log]
+    verbs: [get]
+  - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
   - apiGroups: [""]

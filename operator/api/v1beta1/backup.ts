@@ -206,6 +206,7 @@ export const restoreStatusSchema = {
       enum: ["Pending", "Running", "Succeeded", "Failed"],
     },
     message: { type: "string", description: "Current state and any required action.", maxLength: 32_768 },
+    progress: { type: "string", description: "How far the running Job has come, in steps of 10 %." },
     backup: { type: "string", description: "ID of the backup." },
     keys: count("Number of keys written."),
     unchanged: count("Number of keys left unchanged."),

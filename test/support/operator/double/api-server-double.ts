@@ -30,6 +30,8 @@ export class ApiServerDouble {
   /** While true, every list begins with an empty page, as when a selector matches none of the first objects. */
   sendsEmptyPage = false;
   writes = 0;
+  /** The logs of pods, by name. Any other pod has not started. */
+  readonly logs = new Map<string, string>();
   /** The schemas of the installed CRDs, by kind. */
   readonly schemas = new Map<string, object>(
     CRDS.map(({ spec }) => [spec.names.kind, spec.versions[0]!.schema.openAPIV3Schema]),
@@ -104,6 +106,10 @@ export class ApiServerDouble {
       if (request.method === "GET" && url.searchParams.get("watch") === "true") {
         this.#watch(target, Number(url.searchParams.get("resourceVersion")), response);
         return;
+      }
+      if (target.subresource === "log") {
+        if (!this.logs.has(target.name)) throw new StatusError(400, "BadRequest", "waiting to start");
+        return void response.end(this.logs.get(target.name));
       }
       const { method = "", headers } = request;
       if (this.sendsEmptyPage && url.searchParams.has("limit") && !url.searchParams.has("continue"))

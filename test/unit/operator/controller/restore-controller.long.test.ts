@@ -1,4 +1,5 @@
 import { expect } from "chai";
+import { ProgressBar } from "../../../../cli/progress.ts";
 import type { DynamoRestoreStatus } from "../../../../operator/api/v1beta1/restore.ts";
 import { StatusError } from "../../../support/operator/double/object-store.ts";
 import { OperatorHarness } from "../../../support/operator/double/operator-harness.ts";
@@ -169,6 +170,34 @@ describe("operator: restores", () => {
     await harness.startOperator();
     expect((await untilPhase("again", "Succeeded")).message).to.equal("restored 20 keys");
     expect(harness.api.objects.list("Job")).to.have.length(1);
+  });
+
+  it("shows the progress from the Job's log, and nothing else of it", async () => {
+    harness.create({});
+    await harness.startOperator();
+    await harness.untilReady();
+    createRestore("long");
+    await untilPhase("long", "Running");
+    harness.api.objects.create({
+      apiVersion: "v1",
+      kind: "Pod",
+      metadata: { name: "long-1", namespace: "shop" },
+      spec: { containers: [{ name: "restore" }] },
+      status: { phase: "Running" },
+    });
+    await harness.advance(20_000);
+    expect(statusOf("long")).to.include({ message: "restoring keys" }).and.not.to.have.property("progress");
+
+    let log = "";
+    const bar = new ProgressBar({ err: (text) => (log += text), redraw: () => {}, stderrIsTerminal: false });
+    for (const done of [0.1, 0.42])
+      bar.show({ label: "restoring", done, note: "9 keys, 1.5 MiB, 2 min left" });
+    harness.api.logs.set("long-1", `${log}rejected: carts/alice: 50 % too large (too_large)\n`);
+    await harness.until("there is progress", () => statusOf("long")?.progress !== undefined);
+    expect(statusOf("long")?.progress).to.equal("restoring: 42 %, 9 keys, 1.5 MiB, 2 min left");
+
+    finishJob("long", { exitCode: 0, message: JSON.stringify(SUMMARY) });
+    expect(await untilPhase("long", "Succeeded")).not.to.have.property("progress");
   });
 
   it("does not apply a late status update to a new restore with the same name", async () => {
