@@ -611,6 +611,19 @@ spec:
                       minLength: 1
                       maxLength: 253
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                    archive:
+                      type: object
+                      description: >-
+                        Also archives the change feed of every bucket that has one, each minute, so that a DynamoRestore
+                        can restore it to a point in time. `{}` turns it on. It has the backups' destination, keys and
+                        ServiceAccount.
+                      properties:
+                        retentionDays:
+                          type: integer
+                          description: Number of days that a restore can go back, or 0 to delete nothing.
+                          default: 7
+                          minimum: 0
+                          maximum: 3650
                 access:
                   type: object
                   description: Client access control.
@@ -1347,8 +1360,8 @@ spec:
                 jobPod:
                   type: object
                   description: >-
-                    Customization of the backup and restore pods. They inherit securityContext from `pod`, and every
-                    field below except affinity, resources, volumeMounts, volumes and initContainers. Labels,
+                    Customization of the backup, archive and restore pods. They inherit securityContext from `pod`, and
+                    every field below except affinity, resources, volumeMounts, volumes and initContainers. Labels,
                     annotations and env are merged by name; the other fields replace the inherited value.
                   properties:
                     labels:
@@ -1709,6 +1722,32 @@ spec:
                   type: string
                   description: 'Time at which the next backup is overdue: one hour after it is scheduled.'
                   format: date-time
+                archive:
+                  type: object
+                  description: The archive of the change feeds. Only with spec.backup.archive.
+                  required:
+                    - enabledTime
+                  properties:
+                    enabledTime:
+                      type: string
+                      description: Time at which the operator first saw spec.backup.archive.
+                      format: date-time
+                    newestPoint:
+                      type: string
+                      description: The newest restore point of the bucket that is furthest behind. Absent until each has one.
+                      format: date-time
+                    buckets:
+                      type: integer
+                      description: Number of buckets that have a change feed.
+                      minimum: 0
+                    complete:
+                      type: boolean
+                      description: False if the newest points lack keys that have no intact copy.
+                    signedBy:
+                      type: string
+                      description: >-
+                        Public key of the archive's signatures. Record it: a restore into another cluster needs it in
+                        signedBy.
                 operation:
                   type: object
                   description: The operation in progress.

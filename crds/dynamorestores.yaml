@@ -51,7 +51,7 @@ spec:
       schema:
         openAPIV3Schema:
           type: object
-          description: A one-time restore of a backup into a running DynamoCluster.
+          description: A one-time restore of a backup, or of a bucket to a point in time, into a running DynamoCluster.
           required:
             - spec
           properties:
@@ -86,7 +86,7 @@ spec:
                   type: string
                   description: >-
                     The target's `status.clusterId`. The restore fails on any other cluster, such as one that was
-                    rebuilt under the same name. Required with mode Replace.
+                    rebuilt under the same name. Required with the modes Undelete and Replace.
                   minLength: 1
                   maxLength: 512
                   pattern: ^[a-z0-9-]+$
@@ -192,15 +192,36 @@ spec:
                     minLength: 1
                     maxLength: 256
                   x-kubernetes-list-type: set
+                at:
+                  type: string
+                  description: >-
+                    Restores one bucket from the archive instead of a backup, to the last restore point before this
+                    time. In RFC 3339 format, such as 2030-01-31T10:00:00Z.
+                  minLength: 1
+                  maxLength: 512
+                  pattern: ^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$
+                sourceClusterId:
+                  type: string
+                  description: With `at`, the ID of the cluster that wrote the archive. Defaults to the target's.
+                  minLength: 1
+                  maxLength: 512
+                  pattern: ^[a-z0-9-]+$
+                into:
+                  type: string
+                  description: Writes the keys of the one bucket in `buckets` to this bucket, which must be of the same kind.
+                  minLength: 1
+                  maxLength: 256
                 mode:
                   type: string
                   description: >-
-                    Missing: write only keys that the cluster has no record of. Replace: also overwrite changed and
-                    deleted keys with the values from the backup. Lost: like Missing, but only the keys without an
-                    intact copy and those of the partitions that have lost all their owners, as the cluster's condition
-                    DataIntact reports, and by default from the last backup before that loss.
+                    Missing: write only keys that the cluster has no record of. Undelete: also bring back deleted keys.
+                    Replace: also overwrite changed and deleted keys with the values from the backup. Lost: like
+                    Missing, but only the keys without an intact copy and those of the partitions that have lost all
+                    their owners, as the cluster's condition DataIntact reports, and by default from the last backup
+                    before that loss.
                   enum:
                     - Missing
+                    - Undelete
                     - Replace
                     - Lost
                   default: Missing
@@ -211,10 +232,18 @@ spec:
                     destination
                 - rule: '!has(self.signedBy) || !has(self.unverified) || !self.unverified'
                   message: signedBy and unverified are mutually exclusive
-                - rule: self.mode != 'Replace' || has(self.clusterId)
+                - rule: '!(self.mode in [''Undelete'', ''Replace'']) || has(self.clusterId)'
                   message: >-
-                    mode Replace requires clusterId, so that this manifest can never overwrite the data of a later
-                    cluster with the same name. Copy it from status.clusterId of the DynamoCluster
+                    mode Replace requires clusterId, as does Undelete, so that this manifest can never overwrite the
+                    data of a later cluster with the same name. Copy it from status.clusterId of the DynamoCluster
+                - rule: >-
+                    !has(self.at) && !has(self.into) || has(self.buckets) && size(self.buckets) == 1 && self.mode !=
+                    'Lost'
+                  message: at and into require exactly one bucket in buckets, and a mode other than Lost
+                - rule: '!has(self.at) || !has(self.backup)'
+                  message: at and backup are mutually exclusive
+                - rule: has(self.at) || !has(self.sourceClusterId)
+                  message: sourceClusterId requires at
                 - rule: self == oldSelf
                   message: spec is immutable. Create a new DynamoRestore
             status:
@@ -247,7 +276,11 @@ spec:
                   description: How far the running Job has come, in steps of 10 %.
                 backup:
                   type: string
-                  description: ID of the backup.
+                  description: ID of the backup or restore point.
+                point:
+                  type: string
+                  description: With `at`, the time of the restore point.
+                  format: date-time
                 keys:
                   type: integer
                   description: Number of keys written.

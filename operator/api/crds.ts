@@ -178,7 +178,8 @@ const restoreDefinition = buildCrd({
     column("Message", "string", ".status.message", "Current state and any required action"),
     column("Progress", "string", ".status.progress", "How far the running Job has come"),
   ],
-  description: "A one-time restore of a backup into a running DynamoCluster.",
+  description:
+    "A one-time restore of a backup, or of a bucket to a point in time, into a running DynamoCluster.",
   // The Job has the same name, which is used as a label value on its pods.
   name: { maxLength: 52 },
   spec: restoreSpecSchema,

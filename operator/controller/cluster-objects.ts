@@ -94,7 +94,7 @@ export class ClusterObjects {
           areStatefulSetsApplied;
     }
     await attempt(() => this.#secrets.updateMetadata(cluster));
-    await attempt(() => this.#backups.removeIfDisabled(cluster));
+    await attempt(() => this.#backups.removeIfDisabled(cluster, this.#applier));
     if (!cluster.spec.network.policy)
       await attempt(() =>
         this.#applier.remove(cluster, RESOURCES.networkPolicies, networkPolicyName(cluster)),

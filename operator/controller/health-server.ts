@@ -12,6 +12,7 @@ interface ObservedCluster {
   readonly metadata: { readonly namespace: string; readonly name: string };
   readonly status?: {
     readonly backup?: DynamoClusterStatus["backup"];
+    readonly archive?: DynamoClusterStatus["archive"];
     readonly backupDeadline?: string | undefined;
     readonly conditions?: readonly { readonly type: string; readonly status: string }[] | undefined;
   };
@@ -48,6 +49,10 @@ const BACKUP_GAUGES: Record<
   dynamokv_cluster_backup_bytes: [
     "stored size of the latest backup of the DynamoCluster",
     (status) => status?.backup?.bytes,
+  ],
+  dynamokv_cluster_restore_point_timestamp_seconds: [
+    "Unix time of the newest restore point of the archived bucket that is furthest behind",
+    (status) => unixSeconds(status?.archive?.newestPoint),
   ],
 };
 

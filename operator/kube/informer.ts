@@ -309,7 +309,7 @@ export interface CachesOptions {
 }
 
 const NODE_SELECTOR = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=node";
-const BACKUP_SELECTOR = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component=backup";
+const BACKUP_SELECTOR = "app.kubernetes.io/name=dynamokv,app.kubernetes.io/component in (backup,archive)";
 
 export class ClusterCaches {
   readonly clusters: Informer<DynamoCluster & KubernetesObject>;

@@ -1,6 +1,6 @@
 import type { V1ContainerStatus, V1Pod } from "@kubernetes/client-node";
 import { NODE_CONTAINER } from "../api/v1beta1/pod.ts";
-import { BACKUP_CONTAINER, RESTORE_CONTAINER } from "../resources/metadata.ts";
+import { ARCHIVE_CONTAINER, BACKUP_CONTAINER, RESTORE_CONTAINER } from "../resources/metadata.ts";
 
 /** Translates what Kubernetes reports about the pods of nodes and Jobs into a cause and a remedy. */
 
@@ -119,6 +119,7 @@ const MAX_TERMINATION_MESSAGE_LENGTH = 400;
 const MEMORY_FIELDS: Readonly<Record<string, string>> = {
   [NODE_CONTAINER]: "spec.resources.limits.memory",
   [BACKUP_CONTAINER]: "spec.jobPod.resources.limits.memory",
+  [ARCHIVE_CONTAINER]: "spec.jobPod.resources.limits.memory",
   [RESTORE_CONTAINER]: "spec.jobPod.resources.limits.memory",
 };
 

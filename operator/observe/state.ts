@@ -22,7 +22,7 @@ import {
 import { type DynamoCluster, KIND } from "../api/v1beta1/cluster.ts";
 import { NODE_CONTAINER } from "../api/v1beta1/pod.ts";
 import type { DynamoRestore } from "../api/v1beta1/restore.ts";
-import { BACKUP_CONTAINER, claimName } from "../resources/metadata.ts";
+import { claimName } from "../resources/metadata.ts";
 import type { ProvenTemplates, ResolvedTemplate } from "../resources/statefulset.ts";
 import {
   adviseOnHost,
@@ -96,6 +96,8 @@ export interface ObservedState {
   readonly backupPodError?: string | undefined;
   /** The backup in progress. */
   readonly activeBackup?: ActivePod | undefined;
+  /** Undefined without `spec.backup.archive`. */
+  readonly archive?: ObservedCronJob | undefined;
   /** Clients are blocked until the cluster has been restored from `spec.restoreFrom`. */
   readonly areClientsBlocked: boolean;
   /** A DynamoRestore is currently writing to the cluster. */
@@ -514,6 +516,19 @@ function explainNotRunning(pod: V1Pod, warnings: Warnings | undefined): string |
   return `its pod has not started yet. If this persists, run \`kubectl describe pod ${pod.metadata?.name}\``;
 }
 
+/** A CronJob and its Jobs, including those that were created by hand. */
+export interface ObservedCronJob {
+  /** Undefined if it does not exist. */
+  readonly cronJob: { readonly isSuspended: boolean } | undefined;
+  /** The API server's error, if it rejected the CronJob. */
+  readonly cronJobError: string | undefined;
+  /** Newest first. A Job that failed without leaving a pod is listed under its own name. */
+  readonly finished: readonly FinishedPod[];
+  readonly active?: ActivePod | undefined;
+  /** The API server's error, if it rejected the pod of the active Job. */
+  readonly podError?: string | undefined;
+}
+
 /** A finished backup, as reported by its Job's pod. */
 export interface BackupRun {
   /** The name of the Job if it failed without leaving a pod. */
@@ -544,13 +559,9 @@ export interface BackupSummary {
   readonly available?: readonly string[];
 }
 
-/** Returns the finished backups, newest first. */
-export function backupRuns(pods: readonly V1Pod[]): readonly BackupRun[] {
-  return finishedPods(pods, BACKUP_CONTAINER).map(({ pod, finishedAt, message }) => {
-    // Every backup that was stored has a summary, even if its exit code is not 0.
-    const summary = parseSummary(message);
-    return { pod, finishedAt, summary, message };
-  });
+/** Every backup that was stored has a summary, even if its exit code is not 0. */
+export function toBackupRun(finished: FinishedPod): BackupRun {
+  return { ...finished, summary: parseSummary(finished.message) };
 }
 
 function parseSummary(message: string): BackupSummary | undefined {

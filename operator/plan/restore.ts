@@ -101,7 +101,7 @@ function statusFromJob(observed: ObservedRestore, job: V1Job): DynamoRestoreStat
   // An incomplete backup fails the Job even if all of it was restored. The spec named it, so the cluster may open.
   const isFullyRestored = summary?.complete === false && summary.rejected + summary.corrupt === 0;
   if (findTrueCondition("Complete") !== undefined || (failure !== undefined && isFullyRestored)) {
-    const message = summary === undefined ? "done" : describeSuccess(summary);
+    const message = summary === undefined ? "done" : describeSuccess(summary, restore.spec);
     return buildStatus(observed, "Succeeded", { message, completionTime, ...counts });
   }
   if (failure !== undefined) {
@@ -141,6 +141,8 @@ export function isRestoringKeys(status: DynamoRestoreStatus | undefined): boolea
 /** The output of `dynamokv restore --output json`. */
 interface RestoreSummary {
   readonly backup: string;
+  /** The time of the restore point, if the source was the archive. */
+  readonly point?: string;
   readonly stored: number;
   /** Keys that were skipped because they already have the same value. */
   readonly same: number;
@@ -169,21 +171,27 @@ function parseSummary(message: string): RestoreSummary | undefined {
 
 function summaryToStatus(
   summary: RestoreSummary | undefined,
-): Pick<DynamoRestoreStatus, "backup" | "keys" | "unchanged"> {
+): Pick<DynamoRestoreStatus, "backup" | "point" | "keys" | "unchanged"> {
   if (summary === undefined) return {};
   const skippedKeys = summary.same + summary.changed + summary.deleted + summary.expired;
-  return { backup: summary.backup, keys: summary.stored, unchanged: skippedKeys };
+  const { backup, point, stored } = summary;
+  return { backup, ...(point === undefined ? {} : { point }), keys: stored, unchanged: skippedKeys };
 }
 
-function describeSuccess(summary: RestoreSummary): string {
-  const { stored, complete, bucketsDiffering, alreadyFinishedAt } = summary;
+function describeSuccess(summary: RestoreSummary, { mode }: DynamoRestore["spec"]): string {
+  const { stored, deleted, point, complete, bucketsDiffering, alreadyFinishedAt } = summary;
   if (alreadyFinishedAt !== undefined)
     return (
       `this restore already ran on the cluster's data at ${alreadyFinishedAt}, so nothing was written. To restore ` +
       "again, create a DynamoRestore with another name"
     );
-  const notes = [`restored ${stored} keys`];
-  if (!complete) notes.push("The backup is incomplete: acknowledged writes may be missing");
+  const notes = [`restored ${stored} keys${point === undefined ? "" : ` as of ${point}`}`];
+  if (!complete)
+    notes.push(
+      `The ${point === undefined ? "backup" : "restore point"} is incomplete: acknowledged writes may be missing`,
+    );
+  if (deleted > 0 && mode === "Missing")
+    notes.push(`${deleted} deleted keys were skipped; a DynamoRestore with mode Undelete brings them back`);
   if (bucketsDiffering > 0)
     notes.push(
       `The settings of ${bucketsDiffering} buckets in the backup differ from spec.buckets; the Job's log names them`,
@@ -208,7 +216,10 @@ function describeFailure({ pod, message }: FinishedPod, summary: RestoreSummary 
 
 /** The Job's errors name command-line flags, which the user sets through these fields. */
 const SPEC_FIELDS: Readonly<Record<string, string>> = {
+  "--at": "`at`",
   "--backup": "`backup`",
+  "--into": "`into`",
+  "--source-cluster": "`sourceClusterId`",
   "--cluster-id": "`clusterId`",
   "--once": "`metadata.name`",
   "--key": "`privateKeySecretName`",

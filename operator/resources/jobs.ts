@@ -3,6 +3,7 @@ import type {
   V1CronJob,
   V1EnvVar,
   V1Job,
+  V1JobSpec,
   V1PodFailurePolicy,
   V1PodTemplateSpec,
   V1PodSpec,
@@ -27,6 +28,9 @@ import { SECRET_VOLUME, sharedPodFields } from "../api/v1beta1/pod.ts";
 import { type DynamoRestore, RESTORE_KIND } from "../api/v1beta1/restore.ts";
 import { cliSettings, nodeUrls } from "./config-map.ts";
 import {
+  ARCHIVE_CONTAINER,
+  archiveJobName,
+  archiveLabels,
   BACKUP_CONTAINER,
   backupJobName,
   backupLabels,
@@ -41,7 +45,7 @@ import {
 } from "./metadata.ts";
 import { pickFields, podSecurity, secretVolume, withDefaultResources } from "./pod.ts";
 
-/** Builds the backup CronJob and the restore Jobs. */
+/** Builds the CronJobs of the backups and the archive, and the restore Jobs. */
 
 type Backup = NonNullable<DynamoClusterSpec["backup"]>;
 
@@ -55,6 +59,8 @@ export interface JobOptions {
   readonly serviceAccountName: string | undefined;
   /** The Secret that holds the private key of encrypted backups. */
   readonly privateKeySecretName?: string | undefined;
+  /** Whether the command writes temporary files, for which the root file system is closed. */
+  readonly needsScratch?: boolean;
 }
 
 const VOLUME = "backups";
@@ -65,6 +71,8 @@ const KEY_PATH = "/private-key";
 const KEY_FILE = "backup.key";
 const S3_CA_VOLUME = "s3-ca";
 const S3_CA_PATH = "/s3-ca";
+const SCRATCH_VOLUME = "restore-scratch";
+const SCRATCH_PATH = "/restore-scratch";
 const JOB_UID_FIELD = "metadata.labels['batch.kubernetes.io/controller-uid']";
 /** A Job is terminated after this time. `dynamokv backup` relies on this bound (cli/backup/retention.ts). */
 const ACTIVE_DEADLINE_SECONDS = 3 * 24 * 3_600;
@@ -76,67 +84,108 @@ export const STARTING_DEADLINE_SECONDS = 3_600;
  */
 const COMMAND = ["tini", "--", "sh", "-c", 'exec dynamokv "$@" >/dev/termination-log', "sh"];
 
+interface CronJobOptions {
+  readonly image: string;
+  readonly isSuspended: boolean;
+  readonly isAccountAllowed?: boolean;
+}
+
 /** Builds the CronJob for `spec.backup`. Undefined if backups are disabled. */
-export function backupJob(
-  cluster: DynamoCluster,
-  {
-    image,
-    isSuspended,
-    isAccountAllowed = true,
-  }: { readonly image: string; readonly isSuspended: boolean; readonly isAccountAllowed?: boolean },
-): V1CronJob | undefined {
+export function backupJob(cluster: DynamoCluster, options: CronJobOptions): V1CronJob | undefined {
   const { backup } = cluster.spec;
   if (backup === undefined) return undefined;
-  const {
-    destination: location,
-    serviceAccountName: account,
-    retentionCount,
-    encryptionRecipients = [],
-  } = backup;
-  const args = [
-    "backup",
-    "--to",
-    formatLocation({ location }),
-    ...(retentionCount === 0 ? [] : ["--keep", String(retentionCount)]),
-    "--output",
-    "json",
-  ];
+  const { schedule, destination: location, retentionCount } = backup;
+  return cronJob(cluster, options, {
+    name: backupJobName(cluster),
+    container: BACKUP_CONTAINER,
+    labels: backupLabels(cluster),
+    args: [
+      "backup",
+      "--to",
+      formatLocation({ location }),
+      ...(retentionCount === 0 ? [] : ["--keep", String(retentionCount)]),
+    ],
+    schedule,
+    limits: {
+      backoffLimit: 2,
+      activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
+      podFailurePolicy: failWithoutRetry(BACKUP_CONTAINER, [EXIT_USAGE, EXIT_INCOMPLETE, EXIT_NOT_PRUNED]),
+    },
+  });
+}
+
+/** A round is terminated after this time, so that a pod that cannot start does not block the later ones for good. */
+const ARCHIVE_DEADLINE_SECONDS = 1_800;
+/** A first pass over a large bucket continues in the next round, so that the status is updated each minute. */
+const ROUND_FLAGS = ["--once", "--max-time", "45s"];
+
+/**
+ * Builds the CronJob for `spec.backup.archive`, or returns undefined if that is unset. Each Job archives one round. A
+ * pod that kept running would hold a ReadWriteOnce volume, which backups and restores need too.
+ */
+export function archiveJob(
+  cluster: DynamoCluster,
+  { isRestoring, ...options }: CronJobOptions & { readonly isRestoring: boolean },
+): V1CronJob | undefined {
+  const { backup } = cluster.spec;
+  if (backup?.archive === undefined) return undefined;
+  const { retentionDays } = backup.archive;
+  // The other buckets need their restore points during a restore, but `--keep` could delete what it reads.
+  const keep = retentionDays === 0 || isRestoring ? [] : ["--keep", `${retentionDays}d`];
+  return cronJob(cluster, options, {
+    name: archiveJobName(cluster),
+    container: ARCHIVE_CONTAINER,
+    labels: archiveLabels(cluster),
+    args: [
+      "backup",
+      "archive",
+      ...ROUND_FLAGS,
+      "--to",
+      formatLocation({ location: backup.destination }),
+      ...keep,
+    ],
+    schedule: "* * * * *",
+    // The next round is the retry.
+    limits: { backoffLimit: 0, activeDeadlineSeconds: ARCHIVE_DEADLINE_SECONDS },
+  });
+}
+
+/** What differs between the CronJobs that write to `spec.backup.destination`. */
+interface ScheduledTask extends Pick<JobOptions, "labels" | "args"> {
+  readonly name: string;
+  readonly container: string;
+  readonly schedule: string;
+  readonly limits: Omit<V1JobSpec, "template">;
+}
+
+function cronJob(
+  cluster: DynamoCluster,
+  { image, isSuspended, isAccountAllowed = true }: CronJobOptions,
+  { name, container: containerName, labels, args, schedule, limits }: ScheduledTask,
+): V1CronJob {
+  const { destination, serviceAccountName: account, encryptionRecipients = [] } = cluster.spec.backup!;
   const template = jobPod(cluster, {
     image,
-    name: BACKUP_CONTAINER,
-    labels: backupLabels(cluster),
-    args: [...args, ...encryptionRecipients.map((key) => `--encrypt-to=${key}`)],
-    location,
+    name: containerName,
+    labels,
+    args: [...args, "--output", "json", ...encryptionRecipients.map((key) => `--encrypt-to=${key}`)],
+    location: destination,
     // Suspending the CronJob is not enough, because a Job can also be created from it by hand.
     serviceAccountName: isAccountAllowed ? account : undefined,
   });
   return {
     apiVersion: "batch/v1",
     kind: "CronJob",
-    metadata: objectMetadata(cluster, backupJobName(cluster)),
+    metadata: objectMetadata(cluster, name),
     spec: {
-      schedule: backup.schedule,
+      schedule,
       timeZone: "Etc/UTC",
-      // A backup taken during a restore would be missing keys, and `--keep` could delete the backup that is
-      // being restored.
       ...(isSuspended ? { suspend: true } : {}),
       concurrencyPolicy: "Forbid",
       startingDeadlineSeconds: STARTING_DEADLINE_SECONDS,
       successfulJobsHistoryLimit: 1,
       failedJobsHistoryLimit: 1,
-      jobTemplate: {
-        metadata: withInherited(cluster, { labels: backupLabels(cluster) }),
-        spec: {
-          backoffLimit: 2,
-          activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
-          podFailurePolicy: failWithoutRetry(BACKUP_CONTAINER, [
-            EXIT_USAGE,
-            EXIT_INCOMPLETE,
-            EXIT_NOT_PRUNED,
-          ]),
-          template,
-        },
-      },
+      jobTemplate: { metadata: withInherited(cluster, { labels }), spec: { ...limits, template } },
     },
   };
 }
@@ -237,10 +286,11 @@ function container(cluster: DynamoCluster, options: JobOptions, overrides: JobOv
 /** Measured usage is below 200 MiB regardless of the data size. A 16 MiB record adds about 100 MiB. */
 const DEFAULT_RESOURCES = { requests: { cpu: "100m", memory: "256Mi" }, limits: { memory: "512Mi" } };
 
-/** The volumes for the backups, the private key and the CA of the S3 endpoint, as far as the Job has them. */
+/** The volumes for the backups, the private key, the CA of the S3 endpoint and temporary files, as far as the Job has them. */
 function optionalVolumes({
   location: { volumeClaim: claimName, s3 },
   privateKeySecretName: keySecret,
+  needsScratch,
 }: JobOptions): { volume: V1Volume; mount: V1VolumeMount }[] {
   const mounted = (mountPath: string, volume: V1Volume) => [
     { volume, mount: { name: volume.name, mountPath, ...(volume.secret && { readOnly: true }) } },
@@ -257,6 +307,7 @@ function optionalVolumes({
     ...(s3?.caSecretName === undefined
       ? []
       : mounted(S3_CA_PATH, { name: S3_CA_VOLUME, secret: { secretName: s3.caSecretName, items } })),
+    ...(needsScratch === true ? mounted(SCRATCH_PATH, { name: SCRATCH_VOLUME, emptyDir: {} }) : []),
   ];
 }
 
@@ -267,7 +318,7 @@ function formatLocation({ location: { s3 } }: Pick<JobOptions, "location">): str
 
 function environment(
   cluster: DynamoCluster,
-  { location: { s3 } }: JobOptions,
+  { location: { s3 }, needsScratch }: JobOptions,
   { env: overrides = [] }: JobOverrides,
 ): V1EnvVar[] {
   const { timeoutScale } = cluster.spec.settings;
@@ -281,6 +332,7 @@ function environment(
     [ENV.clusterSecretFile]: CONTAINER_SECRET_FILE,
     // Limit the heap to leave memory for the files in transit.
     NODE_OPTIONS: "--max-old-space-size=256 --max-semi-space-size=4",
+    ...(needsScratch === true && { TMPDIR: SCRATCH_PATH }),
     ...(region === undefined ? {} : { AWS_REGION: region }),
     ...(s3?.pathStyle === false ? { [CLI_ENV.s3PathStyle]: "false" } : {}),
     ...(s3?.endpoint === undefined ? {} : { AWS_ENDPOINT_URL_S3: s3.endpoint }),
@@ -350,11 +402,14 @@ export function restoreAccountName({ spec }: DynamoRestore, cluster: DynamoClust
 export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image: string): V1Job | undefined {
   const { name, namespace, uid, creationTimestamp } = restore.metadata;
   const { backup, buckets = [], clusterId, mode, signedBy, unverified, privateKeySecretName } = restore.spec;
+  const { at, into, sourceClusterId } = restore.spec;
   const location = resolveRestoreLocation(restore, cluster);
   if (location === undefined) return undefined;
   // A retry must not pick a backup taken after the restore began, because it would be missing keys. `--only-lost`
   // picks the last one before the loss.
-  const latest = `--before=${creationTimestamp}`;
+  const latest = mode === "Lost" ? [] : [`--before=${creationTimestamp}`];
+  const source = at !== undefined ? [`--at=${at}`] : backup !== undefined ? [`--backup=${backup}`] : latest;
+  const digest = computeDigest({ backup, at, into, sourceClusterId, mode, buckets: buckets.toSorted() });
   const labels = restoreLabels(cluster);
   const owner = { apiVersion: restore.apiVersion, kind: restore.kind, name, uid, controller: true };
   return {
@@ -364,10 +419,10 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
     spec: {
       backoffLimit: MAX_RETRIES,
       activeDeadlineSeconds: ACTIVE_DEADLINE_SECONDS,
-      // In mode Replace, do not retry after rejected keys. The retry would start over, and replace
-      // what clients have written since.
+      // In these modes, do not retry after rejected keys. The retry would start over, and undo
+      // what clients have done since.
       podFailurePolicy: failWithoutRetry(RESTORE_CONTAINER, [
-        ...(mode === "Replace" ? [EXIT_FAILED] : []),
+        ...(mode === "Replace" || mode === "Undelete" ? [EXIT_FAILED] : []),
         EXIT_USAGE,
         EXIT_INCOMPLETE,
       ]),
@@ -381,21 +436,25 @@ export function restoreJob(restore: DynamoRestore, cluster: DynamoCluster, image
           formatLocation({ location }),
           "--output",
           "json",
-          ...(backup !== undefined ? [`--backup=${backup}`] : mode === "Lost" ? [] : [latest]),
+          ...source,
+          ...(sourceClusterId === undefined ? [] : [`--source-cluster=${sourceClusterId}`]),
           // These objects may be deleted and created again, so the nodes keep the record that the restore has run.
-          `--once=${name}-${computeDigest({ backup, mode, buckets: buckets.toSorted() })}`,
+          `--once=${name}-${digest}`,
           ...(clusterId === undefined ? [] : [`--cluster-id=${clusterId}`]),
           // The operator would revert settings that are not in spec.buckets.
           "--no-bucket-settings",
           ...(signedBy === undefined ? [] : [`--signed-by=${signedBy}`]),
           ...(unverified === true ? ["--unverified"] : []),
           ...buckets.map((bucket) => `--bucket=${bucket}`),
+          ...(into === undefined ? [] : [`--into=${into}`]),
+          ...(mode === "Undelete" ? ["--missing"] : []),
           ...(mode === "Replace" ? ["--replace"] : []),
           ...(mode === "Lost" ? ["--only-lost"] : []),
         ],
         location,
         serviceAccountName: restoreAccountName(restore, cluster),
         privateKeySecretName,
+        needsScratch: at !== undefined,
       }),
     },
   };

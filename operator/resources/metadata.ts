@@ -79,6 +79,12 @@ export function backupJobName(cluster: DynamoCluster): string {
   return `${cluster.metadata.name}-backup`;
 }
 
+export const ARCHIVE_CONTAINER = "archive";
+
+export function archiveJobName(cluster: DynamoCluster): string {
+  return `${cluster.metadata.name}-archive`;
+}
+
 export function networkPolicyName(cluster: DynamoCluster): string {
   return cluster.metadata.name;
 }
@@ -142,6 +148,11 @@ export function objectLabels(cluster: DynamoCluster): Labels {
 /** Set on backup pods, which no Service selects. */
 export function backupLabels(cluster: DynamoCluster): Labels {
   return { ...objectLabels(cluster), "app.kubernetes.io/component": "backup" };
+}
+
+/** Set on the archive's Jobs and their pods, which no Service selects. */
+export function archiveLabels(cluster: DynamoCluster): Labels {
+  return { ...objectLabels(cluster), "app.kubernetes.io/component": "archive" };
 }
 
 /** Set on restore Jobs and their pods, which no Service selects. */

@@ -11,7 +11,7 @@ import type {
 import type { DynamoCluster } from "../api/v1beta1/cluster.ts";
 import { decommissionedNodeId, isUnbound, type ObservedState, wasHibernated } from "../observe/state.ts";
 import { configMap } from "./config-map.ts";
-import { backupJob } from "./jobs.ts";
+import { archiveJob, backupJob } from "./jobs.ts";
 import {
   allShares,
   claimName,
@@ -85,7 +85,7 @@ export function desiredObjects(
 ): readonly DesiredObject[] {
   const { cluster, statefulSets, templates, provenTemplates, areClientsBlocked, isRestoring } = observed;
   const isAccountAllowed = observed.backupBlocker?.reason !== "ServiceAccountNotAllowed";
-  const isSuspended = areClientsBlocked || isRestoring || !isAccountAllowed || wasHibernated(cluster);
+  const isSuspended = areClientsBlocked || !isAccountAllowed || wasHibernated(cluster);
   const sets = allShares(observed).map((share) => {
     const live = statefulSets.find(({ metadata }) => metadata?.name === share.statefulSet);
     const proven = trial?.isHeldBack === true ? provenTemplates[share.statefulSet] : undefined;
@@ -110,7 +110,15 @@ export function desiredObjects(
   });
   // An image that the nodes do not run yet may not work, or its `dynamokv backup` may need endpoints that they lack.
   const nodeImage = (saved[0]?.[1] ?? sets[0]!.spec!).template.spec!.containers[0]!.image!;
-  const backups = backupJob(cluster, { image: nodeImage, isSuspended, isAccountAllowed });
+  const job = { image: nodeImage, isAccountAllowed };
+  // A backup taken during a restore would be missing keys, and `--keep` could delete the backup that is being restored.
+  const backups = backupJob(cluster, { ...job, isSuspended: isSuspended || isRestoring });
+  // Until there is a ring, every round would fail.
+  const archive = archiveJob(cluster, {
+    ...job,
+    isSuspended: isSuspended || !cluster.status?.clusterId,
+    isRestoring,
+  });
   const policy = networkPolicy(cluster, operator);
   return [
     serviceAccount(cluster),
@@ -120,6 +128,7 @@ export function desiredObjects(
     ...(policy === undefined ? [] : [policy]),
     ...sets,
     ...(backups === undefined ? [] : [backups]),
+    ...(archive === undefined ? [] : [archive]),
   ];
 }
 

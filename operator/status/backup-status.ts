@@ -125,10 +125,10 @@ function checkAge(
   return { status: "True", reason: "Complete", message };
 }
 
-function failed(reason: string, message: string): BackupStatus["condition"] {
+export function failed(reason: string, message: string): BackupStatus["condition"] {
   return { status: "False", reason, message };
 }
 
-function unknown(reason: string, message: string): BackupStatus["condition"] {
+export function unknown(reason: string, message: string): BackupStatus["condition"] {
   return { status: "Unknown", reason, message };
 }

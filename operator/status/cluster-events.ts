@@ -18,6 +18,7 @@ export type EventReason =
   | "PodFailing"
   | "NodeFailing"
   | "BackupFailing"
+  | "ArchiveFailing"
   | "RestoreStalled"
   | "CARotating"
   | "CARotated"
@@ -59,6 +60,7 @@ export function deriveEvents(
     ...riskEvents({ type: "DataIntact", reason: "DataLost" }, before ?? {}, after),
     ...riskEvents({ type: "PodsHealthy", reason: "PodFailing" }, before ?? {}, after),
     ...riskEvents({ type: "BackedUp", reason: "BackupFailing" }, before ?? {}, after),
+    ...riskEvents({ type: "Archived", reason: "ArchiveFailing" }, before ?? {}, after),
     ...certificateEvents(before ?? {}, after),
   ];
   if (before?.observedGeneration === undefined)

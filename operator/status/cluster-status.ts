@@ -58,6 +58,7 @@ export function buildClusterStatus(summary: ClusterSummary): DynamoClusterStatus
     endpoint: clientEndpoint(cluster),
     ring: { epoch: ring?.epoch ?? 0, hash: ring?.hash ?? "", members: ring?.members.length ?? 0 },
     ...summary.backups?.fields,
+    ...(summary.archive === undefined ? {} : { archive: summary.archive.fields }),
     ...(summary.step.operation === undefined ? {} : { operation: summary.step.operation }),
     ...(isReady ? {} : { progress: trackProgress(summary) }),
     ...(cluster.spec.restoreFrom === undefined
@@ -204,7 +205,7 @@ function selectMessage(
   // These do not affect Ready, but need attention.
   const warnings = conditions.filter(
     ({ type, status }) =>
-      status === "False" && ["PodsHealthy", "BackedUp", "CertificatesReady"].includes(type),
+      status === "False" && ["PodsHealthy", "BackedUp", "Archived", "CertificatesReady"].includes(type),
   );
   return [ready.message, ...warnings.map((warning) => `${warning.type}: ${warning.message}`)].join(". ");
 }

@@ -26,6 +26,7 @@ import { type ScaleBlocker, findScaleBlocker } from "../plan/scale.ts";
 import type { Step } from "../plan/step.ts";
 import { expandingClaims, isVolumeTerminating } from "../plan/volumes.ts";
 import { computeDigest, impliedReplicas } from "../resources/metadata.ts";
+import { type ArchiveStatus, evaluateArchive } from "./archive-status.ts";
 import { type BackupStatus, evaluateBackups } from "./backup-status.ts";
 
 /**
@@ -56,6 +57,8 @@ export interface ClusterSummary {
   readonly hibernation: "Hibernated" | "Resuming" | undefined;
   /** Undefined if backups are disabled. */
   readonly backups: BackupStatus | undefined;
+  /** Undefined if the archive is disabled. */
+  readonly archive: ArchiveStatus | undefined;
   readonly outdated: readonly NodeView[];
   readonly expanding: readonly string[];
   /** StatefulSets that are being recreated to change their PVC template. */
@@ -95,6 +98,7 @@ export function summarizeCluster({ observed, step, failure }: ClusterSummaryInpu
     conflict: findRingConflict(nodes),
     paused: isPaused(observed),
     backups: evaluateBackups(observed),
+    archive: evaluateArchive(observed),
     outdated: nodes.filter((node) => isOutdated(node, observed)),
     expanding: expandingClaims(observed),
     recreatedSets: [

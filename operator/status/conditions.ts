@@ -63,7 +63,8 @@ export type ConditionType =
   | "Reconciled"
   | "Secured"
   | "CertificatesReady"
-  | "BackedUp";
+  | "BackedUp"
+  | "Archived";
 
 export interface ConditionResult {
   readonly type: ConditionType;
@@ -92,6 +93,7 @@ export function evaluateConditions(summary: ClusterSummary): readonly ConditionR
     certificatesReady(summary),
     // Does not affect Ready, because a cluster serves without backups.
     ...(summary.backups === undefined ? [] : [{ type: "BackedUp" as const, ...summary.backups.condition }]),
+    ...(summary.archive === undefined ? [] : [{ type: "Archived" as const, ...summary.archive.condition }]),
   ];
   if (summary.hibernation === "Hibernated") {
     const cause = { reason: "Hibernated", message: "the cluster is hibernated" };

@@ -75,6 +75,25 @@ describe("kubernetes: the manifests", function () {
       );
   });
 
+  it("accepts a restore to a point in time only for one bucket", async () => {
+    const restore = (spec: object) => ({
+      ...CLUSTER,
+      kind: "DynamoRestore",
+      spec: { cluster: { name: "demo" }, at: "2030-01-31T10:00:00Z", buckets: ["orders"], ...spec },
+    });
+    await validate(restore({ at: "2030-01-31T11:00:00.5+01:00", into: "copy", sourceClusterId: "old-1" }));
+    for (const [spec, error] of [
+      [{ buckets: undefined }, "exactly one bucket"],
+      [{ at: undefined, into: "copy", buckets: ["a", "b"] }, "exactly one bucket"],
+      [{ mode: "Lost" }, "a mode other than Lost"],
+      [{ mode: "Undelete" }, "requires clusterId"],
+      [{ backup: "one" }, "mutually exclusive"],
+      [{ at: undefined, sourceClusterId: "old-1" }, "sourceClusterId requires at"],
+      [{ at: "2030-01-31T10:00:00" }, "spec.at in body should match"],
+    ] as const)
+      expect(await validate(restore(spec)).catch(String)).to.include(error);
+  });
+
   it("upgrades to a chart whose version has build metadata, which Flux appends", async () => {
     const directory = mkdtempSync(join(tmpdir(), "dynamokv-chart-"));
     const version = "0.9.0+4fda46fd8c4e";

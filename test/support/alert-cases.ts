@@ -21,6 +21,7 @@ function healthIssue(code: string, instance: string, node = ""): string {
 }
 
 const BACKUP_DEADLINE = 'dynamokv_cluster_backup_deadline_timestamp_seconds{job="o",cluster="c"}';
+const RESTORE_POINT = 'dynamokv_cluster_restore_point_timestamp_seconds{namespace="n",cluster="c"}';
 const LEADER = 'dynamokv_operator_is_leader{job="o"}';
 
 const epoch = (instance: string): string => `dynamokv_ring_epoch{cluster="c",instance="${instance}"}`;
@@ -245,6 +246,23 @@ export const ALERT_CASES: Readonly<Record<string, AlertCase>> = {
       { [BACKUP_DEADLINE]: "60000x50", [LEADER]: "1x50" },
       // The cluster was deleted before the operator went down.
       { [BACKUP_DEADLINE]: "6000x20", [LEADER]: "1x50" },
+    ],
+  },
+  archive_failing: {
+    fires: [
+      { [condition("Archived")]: "0x200" },
+      // The status stops changing at minute 130.
+      {
+        [condition("Archived")]: "1x200",
+        [condition("Hibernated")]: "0x200",
+        [RESTORE_POINT]: "0+60x130 7800x70",
+      },
+    ],
+    quiet: [
+      { [condition("Archived")]: "1x200", [RESTORE_POINT]: "0+60x200" },
+      // A node is down from minute 138 on.
+      { [condition("Archived")]: "1x143 0x57", [RESTORE_POINT]: "0+60x138 8280x62" },
+      { [condition("Hibernated")]: "1x200", [RESTORE_POINT]: "60x200" },
     ],
   },
   operator_down: {

@@ -300,6 +300,19 @@ groups:
         annotations:
           runbook: docs/how-to/troubleshooting.md#backup_failing
           summary: "The last backup of {{ $labels.cluster }} failed, may be incomplete or is overdue."
+      - alert: DynamoKVArchiveFailing
+        # The age of the restore point also tells when the operator cannot update the condition.
+        expr: >-
+          max by (namespace, cluster) (dynamokv_cluster_condition{condition="Archived"}) == 0
+          or (
+            time() - max by (namespace, cluster) (dynamokv_cluster_restore_point_timestamp_seconds) > 300
+            unless max by (namespace, cluster) (dynamokv_cluster_condition{condition="Hibernated"}) == 1
+          )
+        for: 10m
+        labels: { code: archive_failing, severity: warning }
+        annotations:
+          runbook: docs/how-to/troubleshooting.md#archive_failing
+          summary: "A bucket of {{ $labels.cluster }} gets no new restore points, or incomplete ones."
       - alert: DynamoKVOperatorDown
         expr: >-
           sum by (namespace) (max_over_time(dynamokv_operator_is_leader[1d])) > 0

@@ -18,7 +18,7 @@ export const ZONE_LABEL = "dynamokv.io/zone";
 export const DECOMMISSIONED_ANNOTATION = "dynamokv.io/decommissioned";
 /** Set to "true" by an administrator on a PVC whose volume is permanently lost, so that it is replaced. */
 export const LOST_ANNOTATION = "dynamokv.io/lost";
-/** Set to "true" by an administrator on a ServiceAccount that node, backup and restore pods may run as. */
+/** Set to "true" by an administrator on a ServiceAccount that node, backup, archive and restore pods may run as. */
 export const ALLOW_PODS_LABEL = "dynamokv.io/allow-pods";
 /** The name of the DynamoUser, or `app`. Set on Secrets that hold a password. */
 export const USER_LABEL = "dynamokv.io/user";

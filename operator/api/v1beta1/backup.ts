@@ -91,6 +91,21 @@ export const backupSchema = {
       "x-kubernetes-list-type": "set",
     },
     serviceAccountName: serviceAccountSchema,
+    archive: {
+      type: "object",
+      description:
+        "Also archives the change feed of every bucket that has one, each minute, so that a DynamoRestore can " +
+        "restore it to a point in time. `{}` turns it on. It has the backups' destination, keys and ServiceAccount.",
+      properties: {
+        retentionDays: {
+          type: "integer",
+          description: "Number of days that a restore can go back, or 0 to delete nothing.",
+          default: 7,
+          minimum: 0,
+          maximum: 3_650,
+        },
+      },
+    },
   },
 } as const satisfies Schema;
 
@@ -154,7 +169,7 @@ export const restoreSpecSchema = {
     },
     clusterId: text(
       "The target's `status.clusterId`. The restore fails on any other cluster, such as one that was rebuilt " +
-        "under the same name. Required with mode Replace.",
+        "under the same name. Required with the modes Undelete and Replace.",
       "^[a-z0-9-]+$",
     ),
     ...source,
@@ -166,14 +181,30 @@ export const restoreSpecSchema = {
       items: { type: "string", minLength: 1, maxLength: 256 },
       "x-kubernetes-list-type": "set",
     },
+    at: text(
+      "Restores one bucket from the archive instead of a backup, to the last restore point before this time. " +
+        "In RFC 3339 format, such as 2030-01-31T10:00:00Z.",
+      "^\\d{4}-\\d\\d-\\d\\dT\\d\\d:\\d\\d:\\d\\d(\\.\\d+)?(Z|[+-]\\d\\d:\\d\\d)$",
+    ),
+    sourceClusterId: text(
+      "With `at`, the ID of the cluster that wrote the archive. Defaults to the target's.",
+      "^[a-z0-9-]+$",
+    ),
+    into: {
+      type: "string",
+      description:
+        "Writes the keys of the one bucket in `buckets` to this bucket, which must be of the same kind.",
+      minLength: 1,
+      maxLength: 256,
+    },
     mode: {
       type: "string",
       description:
-        "Missing: write only keys that the cluster has no record of. Replace: also overwrite changed " +
-        "and deleted keys with the values from the backup. Lost: like Missing, but only the keys without an intact copy " +
+        "Missing: write only keys that the cluster has no record of. Undelete: also bring back deleted keys. " +
+        "Replace: also overwrite changed and deleted keys with the values from the backup. Lost: like Missing, but only the keys without an intact copy " +
         "and those of the partitions that have lost all their owners, as the cluster's condition DataIntact reports, and by default " +
         "from the last backup before that loss.",
-      enum: ["Missing", "Replace", "Lost"],
+      enum: ["Missing", "Undelete", "Replace", "Lost"],
       default: "Missing",
     },
   },
@@ -186,11 +217,17 @@ export const restoreSpecSchema = {
     },
     oneWayToTrust,
     {
-      rule: "self.mode != 'Replace' || has(self.clusterId)",
+      rule: "!(self.mode in ['Undelete', 'Replace']) || has(self.clusterId)",
       message:
-        "mode Replace requires clusterId, so that this manifest can never overwrite the data of a later " +
-        "cluster with the same name. Copy it from status.clusterId of the DynamoCluster",
+        "mode Replace requires clusterId, as does Undelete, so that this manifest can never overwrite the data of " +
+        "a later cluster with the same name. Copy it from status.clusterId of the DynamoCluster",
     },
+    {
+      rule: "!has(self.at) && !has(self.into) || has(self.buckets) && size(self.buckets) == 1 && self.mode != 'Lost'",
+      message: "at and into require exactly one bucket in buckets, and a mode other than Lost",
+    },
+    { rule: "!has(self.at) || !has(self.backup)", message: "at and backup are mutually exclusive" },
+    { rule: "has(self.at) || !has(self.sourceClusterId)", message: "sourceClusterId requires at" },
     { rule: "self == oldSelf", message: "spec is immutable. Create a new DynamoRestore" },
   ],
 } as const satisfies Schema;
@@ -207,7 +244,8 @@ export const restoreStatusSchema = {
     },
     message: { type: "string", description: "Current state and any required action.", maxLength: 32_768 },
     progress: { type: "string", description: "How far the running Job has come, in steps of 10 %." },
-    backup: { type: "string", description: "ID of the backup." },
+    backup: { type: "string", description: "ID of the backup or restore point." },
+    point: { type: "string", description: "With `at`, the time of the restore point.", format: "date-time" },
     keys: count("Number of keys written."),
     unchanged: count("Number of keys left unchanged."),
     startTime: { type: "string", description: "Time at which the Job was created.", format: "date-time" },

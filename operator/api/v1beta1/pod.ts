@@ -255,7 +255,7 @@ export const podSchema = {
 export const jobPodSchema = {
   type: "object",
   description:
-    "Customization of the backup and restore pods. They inherit securityContext from `pod`, and every field " +
+    "Customization of the backup, archive and restore pods. They inherit securityContext from `pod`, and every field " +
     "below except affinity, resources, volumeMounts, volumes and initContainers. Labels, annotations and env " +
     "are merged by name; the other fields replace the inherited value.",
   properties: {

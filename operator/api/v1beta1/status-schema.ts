@@ -148,6 +148,32 @@ export const statusSchema = {
       description: "Time at which the next backup is overdue: one hour after it is scheduled.",
       format: "date-time",
     },
+    archive: {
+      type: "object",
+      description: "The archive of the change feeds. Only with spec.backup.archive.",
+      required: ["enabledTime"],
+      properties: {
+        enabledTime: {
+          type: "string",
+          description: "Time at which the operator first saw spec.backup.archive.",
+          format: "date-time",
+        },
+        newestPoint: {
+          type: "string",
+          description:
+            "The newest restore point of the bucket that is furthest behind. Absent until each has one.",
+          format: "date-time",
+        },
+        buckets: count("Number of buckets that have a change feed."),
+        complete: {
+          type: "boolean",
+          description: "False if the newest points lack keys that have no intact copy.",
+        },
+        signedBy: text(
+          "Public key of the archive's signatures. Record it: a restore into another cluster needs it in signedBy.",
+        ),
+      },
+    },
     operation: {
       type: "object",
       description: "The operation in progress.",

@@ -14,7 +14,11 @@ const LEADING: HealthSources = {
   clusters: () => [
     {
       metadata: { namespace: "shop", name: "carts" },
-      status: { conditions: CONDITIONS, backupDeadline: "1970-01-01T00:01:00Z" },
+      status: {
+        conditions: CONDITIONS,
+        backupDeadline: "1970-01-01T00:01:00Z",
+        archive: { enabledTime: "", newestPoint: "1970-01-01T00:02:00.500Z" },
+      },
     },
     { metadata: { namespace: "shop", name: "new" } },
   ],
@@ -58,6 +62,7 @@ describe("operator: health server", () => {
     expect(text).to.contain("# TYPE dynamokv_operator_api_requests_total counter");
     expect(text).to.contain('dynamokv_operator_api_requests_total{method="PUT"} 12');
     expect(text).to.contain('backup_deadline_timestamp_seconds{namespace="shop",cluster="carts"} 60');
+    expect(text).to.contain('restore_point_timestamp_seconds{namespace="shop",cluster="carts"} 120.5');
     expect(text).to.contain("dynamokv_log_lines_dropped_total 4");
     expect(text)
       .to.contain("# TYPE dynamokv_operator_clusters gauge")

@@ -58,7 +58,9 @@ describe("operator: permissions and CRDs", () => {
   for (const evasion of ["pauses the cluster", "makes the CronJob invalid"]) {
     it(`stops using a ServiceAccount that opts out, even if the author ${evasion}`, async () => {
       createAccount("deployer", { "dynamokv.io/allow-pods": "true" });
-      harness.create({ backup: { ...BACKUP, serviceAccountName: "deployer" } });
+      harness.create({
+        backup: { ...BACKUP, serviceAccountName: "deployer", archive: { retentionDays: 7 } },
+      });
       await harness.startOperator();
       await harness.untilReady();
       if (evasion === "pauses the cluster") harness.change({ paused: true });
@@ -69,7 +71,7 @@ describe("operator: permissions and CRDs", () => {
       await harness.advance(60_000);
       expect(cronJob()).to.deep.equal([false, "deployer"]);
       harness.api.objects.delete("ServiceAccount", "shop", "deployer");
-      await harness.until("the CronJob is deleted", () => count("CronJob") === 0);
+      await harness.until("the CronJobs are deleted", () => count("CronJob") === 0);
     });
   }
 

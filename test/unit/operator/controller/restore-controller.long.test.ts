@@ -172,6 +172,19 @@ describe("operator: restores", () => {
     expect(harness.api.objects.list("Job")).to.have.length(1);
   });
 
+  it("reports the restore point, and the deleted keys that it skipped", async () => {
+    harness.create({});
+    await harness.startOperator();
+    createRestore("noon", { at: "2026-01-01T12:00:00Z", buckets: ["orders"] });
+    await untilPhase("noon", "Running");
+    const point = "2026-01-01T11:59:03.120Z";
+    finishJob("noon", { exitCode: 0, message: JSON.stringify({ ...SUMMARY, point, deleted: 7 }) });
+    expect(await untilPhase("noon", "Succeeded")).to.include({
+      point,
+      message: `restored 20 keys as of ${point}. 7 deleted keys were skipped; a DynamoRestore with mode Undelete brings them back`,
+    });
+  });
+
   it("shows the progress from the Job's log, and nothing else of it", async () => {
     harness.create({});
     await harness.startOperator();

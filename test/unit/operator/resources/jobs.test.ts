@@ -171,12 +171,19 @@ function buildJob(spec: Partial<DynamoRestoreSpec>, cluster: Partial<DynamoClust
 }
 
 describe("operator: the restore Job", () => {
-  it("runs once for its name, backup, mode and buckets, wherever the backup is", () => {
+  it("runs once for its name, source, mode and buckets, wherever the backup is", () => {
     const onceOf = (spec: Partial<DynamoRestoreSpec>) => buildJob({ volumeClaim: "nas", ...spec }).once;
     expect(onceOf({ volumeClaim: "moved" }))
       .to.equal(onceOf({}))
-      .and.match(/^--once=back-/);
-    for (const spec of [{ backup: "one" }, { mode: "Replace" }, { buckets: ["carts"] }] as const)
+      // The nodes store this name, so another one would let the restores of earlier versions run again.
+      .and.equal("--once=back-5a7989a1fd49e892");
+    for (const spec of [
+      { backup: "one" },
+      { mode: "Replace" },
+      { buckets: ["carts"] },
+      { at: "2026-01-01T02:00:00Z" },
+      { into: "copy" },
+    ] as const)
       expect(onceOf(spec)).to.not.equal(onceOf({}));
   });
 
@@ -202,6 +209,24 @@ describe("operator: the restore Job", () => {
     );
     expect(pod!.volumes!.at(-1)!.secret).to.deep.equal({ secretName: "key" });
     expect(container!.volumeMounts!.at(-1)).to.include({ mountPath: "/private-key", readOnly: true });
+  });
+
+  it("restores a bucket to a point in time, with room for temporary files", () => {
+    const at = "2026-01-01T02:00:00Z";
+    const spec = {
+      at,
+      buckets: ["orders"],
+      into: "copy",
+      sourceClusterId: "old-1",
+      mode: "Undelete",
+    } as const;
+    const { args, pod, container } = buildJob(spec, { backup: backupToS3 });
+    expect(args).to.equal(
+      `restore --from s3://b/p --output json --at=${at} --source-cluster=old-1 --no-bucket-settings --bucket=orders --into=copy --missing`,
+    );
+    const { name, mountPath } = container!.volumeMounts!.at(-1)!;
+    expect(pod!.volumes).to.deep.include({ name, emptyDir: {} });
+    expect(container!.env).to.deep.include({ name: "TMPDIR", value: mountPath });
   });
 
   it("restores only the lost partitions with mode Lost, from a backup before the loss", () => {

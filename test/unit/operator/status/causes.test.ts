@@ -1,7 +1,7 @@
 import type { V1Pod } from "@kubernetes/client-node";
 import { expect } from "chai";
 import type { DynamoClusterStatus } from "../../../../operator/api/v1beta1/cluster.ts";
-import { backupRuns, type ObservedState } from "../../../../operator/observe/state.ts";
+import { finishedPods, type ObservedState } from "../../../../operator/observe/state.ts";
 import { nextStep } from "../../../../operator/plan/next-step.ts";
 import { deriveEvents } from "../../../../operator/status/cluster-events.ts";
 import { buildClusterStatus } from "../../../../operator/status/cluster-status.ts";
@@ -177,7 +177,8 @@ describe("operator: the cause of a failing pod", () => {
   });
 
   it("is reported for a backup pod that left no message", () => {
-    const failed = (status: object) => backupRuns([{ status: { phase: "Failed", ...status } }])[0]!.message;
+    const failed = (status: object) =>
+      finishedPods([{ status: { phase: "Failed", ...status } }], "backup")[0]!.message;
     expect(failed(container({ name: "backup", state: OOM }))).to.include(
       "spec.jobPod.resources.limits.memory",
     );
