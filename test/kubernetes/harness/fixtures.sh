@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prepares the files that tests copy into a cluster, and prints their directory: a Python installation, a Java
-# runtime, the compiled Go example and the CRDs of prometheus-operator. Only the first run downloads anything.
+# runtime, an S3 server, the compiled Go example and the CRDs of prometheus-operator. Only the first run downloads anything.
 source "$(dirname "$0")/settings.sh"
 
 PROMETHEUS_OPERATOR=github.com/prometheus-operator/prometheus-operator@v0.85.0
@@ -16,6 +16,7 @@ fetch() {
 }
 
 fetch python python=3.15
+fetch rclone 'rclone>=1.65'
 # The machine's own Java may need a newer C library than the image has.
 fetch java openjdk=25
 # This JDK has no modules for jlink, so the runtime is a copy without the largest files that it does not need.
