@@ -100,7 +100,7 @@ export class Router {
     if (table === undefined || performance.now() >= table.expiresMs) return undefined;
     const position = positionOf(decode(bucket), decode(key));
     const { first, nearby = [] } = table.owners[partitionOf(position, table.owners.length)] ?? {};
-    // Every node would forward a conditional request to the first owner.
+    // Other owners would forward the conditional requests of a busy key to the first.
     const isConditional =
       "If-Match" in call.headers || "If-None-Match" in call.headers || call.query.includes("consistent=true");
     const isGet = call.method === "GET" || call.method === "HEAD";

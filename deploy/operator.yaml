@@ -17,7 +17,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
 ---
 # Generated from operator/api by `npm run crds`; do not edit.
 apiVersion: apiextensions.k8s.io/v1
@@ -2763,7 +2763,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
@@ -2785,7 +2785,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
@@ -2806,7 +2806,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
 rules:
   - apiGroups: [dynamokv.io]
     resources: [dynamoclusters, dynamousers, dynamobuckets]
@@ -2882,7 +2882,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -2903,7 +2903,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -2923,7 +2923,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -2943,7 +2943,7 @@ metadata:
     app.kubernetes.io/instance: "dynamokv"
     app.kubernetes.io/component: operator
     app.kubernetes.io/managed-by: kubectl
-    app.kubernetes.io/version: "0.11.0"
+    app.kubernetes.io/version: "0.12.0"
 spec:
   replicas: 1
   selector:
@@ -2958,7 +2958,7 @@ spec:
         app.kubernetes.io/instance: dynamokv
         app.kubernetes.io/managed-by: kubectl
         app.kubernetes.io/name: dynamokv
-        app.kubernetes.io/version: 0.11.0
+        app.kubernetes.io/version: 0.12.0
     spec:
       serviceAccountName: "dynamokv-operator"
       # An existing ServiceAccount may turn this off.

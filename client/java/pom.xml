@@ -5,7 +5,7 @@
 
   <groupId>io.dynamokv</groupId>
   <artifactId>dynamokv-client</artifactId>
-  <version>0.11.0</version>
+  <version>0.12.0</version>
 
   <name>DynamoKV client</name>
   <description>Client for DynamoKV, an always-writable key-value store based on Amazon's Dynamo</description>

@@ -26,7 +26,7 @@
     <dependency>
       <groupId>io.dynamokv</groupId>
       <artifactId>dynamokv-client</artifactId>
-      <version>0.11.0</version>
+      <version>0.12.0</version>
     </dependency>
   </dependencies>
 

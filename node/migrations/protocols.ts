@@ -4,6 +4,8 @@ import { ENDPOINT_IDS, type EndpointName } from "../core/rpc/endpoint.ts";
 const ADDED_ENDPOINTS: readonly (readonly [name: EndpointName, since: number])[] = [
   ["forward.6", 6],
   ["read.batch", 7],
+  ["conditional.prepare.batch", 8],
+  ["conditional.accept.batch", 8],
 ];
 
 /**

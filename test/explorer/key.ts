@@ -225,7 +225,7 @@ export class Key {
       settings: { ...defaultSettings, readQuorum: 1 },
       hash,
       store,
-      rpc: { handle: nothing, call },
+      rpc: { handle: nothing, call, hasEndpoint: () => false },
       ring: { current: () => ring, routes: () => routes, isMember: yes, mayAcknowledge: yes },
       acceptor: { nextCounter: nowMs, highest: () => ring, promise: nothing, prepare: vote, accept: vote },
       dots: new SideDots(() => this.#place.side),

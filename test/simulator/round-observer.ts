@@ -19,7 +19,7 @@ export class RoundObserver {
   readonly #accepting = new Set<string>();
 
   onReceive(from: NodeId, to: NodeId, message: Uint8Array): void {
-    if (message[0] === KIND["conditional.prepare"] || message[0] === KIND["conditional.accept"])
+    if (message[0] === KIND["conditional.prepare.batch"] || message[0] === KIND["conditional.accept.batch"])
       this.#calls.add(`${from} ${to} ${decodeEnvelope(message).call}`);
   }
 
@@ -30,8 +30,8 @@ export class RoundObserver {
 
   #toStep(from: NodeId, to: NodeId, message: Uint8Array): RoundStep["step"] | undefined {
     const [kind] = message;
-    if (kind === KIND["conditional.prepare"]) return "prepare";
-    if (kind === KIND["conditional.accept"]) {
+    if (kind === KIND["conditional.prepare.batch"]) return "prepare";
+    if (kind === KIND["conditional.accept.batch"]) {
       this.#accepting.add(`${from} ${to}`);
       return "accept";
     }

@@ -26,19 +26,24 @@ interface IndexedResponse<Response> {
 }
 
 export const MAX_BATCH_REQUESTS = 64;
-/** A larger response is a part of its own. Every other part is a small message, which overtakes large ones (frames.ts). */
+/**
+ * A larger request is a batch of its own, and a larger response a part of its own. The others thus travel in small
+ * messages, which overtake large ones (frames.ts).
+ */
 export const MAX_PART_BYTES = 32 * 1024;
 
+/** @param codecs for one request and response in the batch, if they have changed since `single` */
 export function batchOf<Request, Response>(
   name: EndpointName,
   single: Endpoint<Request, Response>,
+  codecs: Pick<Endpoint<Request, Response>, "request" | "response"> = single,
 ): BatchEndpoint<Request, Response> {
   const part: Codec<Part<Response>> = list(
-    struct({ index: varint, response: section(single.response) }),
+    struct({ index: varint, response: section(codecs.response) }),
     MAX_BATCH_REQUESTS,
   );
   return {
-    ...endpoint(name, list(section(single.request), MAX_BATCH_REQUESTS), part, single.priority),
+    ...endpoint(name, list(section(codecs.request), MAX_BATCH_REQUESTS), part, single.priority),
     single,
   };
 }
@@ -60,6 +65,7 @@ interface Batch<Request, Response> {
   readonly callers: (Caller<Response> | undefined)[];
   /** The latest of the requests' deadlines. */
   deadlineMs: number;
+  bytes: number;
 }
 
 type BatcherDeps = Pick<Runtime, "clock" | "timers"> & { readonly rpc: Rpc };
@@ -94,13 +100,16 @@ export class Batcher<Request, Response> {
       return rpc.call(to, this.#endpoint.single, request, { timeoutMs, calls });
     }
     return new Promise((resolve) => {
+      const bytes = this.#endpoint.single.request.maxBytes(request);
       let batch = this.#unsent.get(to);
-      if (batch?.requests.length === MAX_BATCH_REQUESTS) {
+      if (batch && (batch.requests.length === MAX_BATCH_REQUESTS || batch.bytes + bytes > MAX_PART_BYTES)) {
         void this.#send(to, batch);
         batch = undefined;
       }
-      if (batch === undefined) this.#unsent.set(to, (batch = { requests: [], callers: [], deadlineMs }));
+      if (batch === undefined)
+        this.#unsent.set(to, (batch = { requests: [], callers: [], deadlineMs, bytes: 0 }));
       batch.requests.push(request);
+      batch.bytes += bytes;
       batch.callers.push({ traced: traceCall(calls, to, clock), resolve });
       batch.deadlineMs = Math.max(batch.deadlineMs, deadlineMs);
       if (this.#isFlushScheduled) return;
@@ -136,6 +145,16 @@ export class Batcher<Request, Response> {
     const { status } = await rpc.call(to, this.#endpoint, requests, options);
     for (const caller of callers) caller?.resolve({ status });
   }
+}
+
+/** Like `Rpc.onResponse`, but the listener gets the responses one by one. */
+export function onEachResponse<Request, Response>(
+  batchEndpoint: BatchEndpoint<Request, Response>,
+  listener: (response: Response, from: NodeId) => void,
+  rpc: Rpc,
+): void {
+  rpc.onResponse(batchEndpoint.single, listener);
+  rpc.onResponse(batchEndpoint, (part, from) => part.forEach(({ response }) => listener(response, from)));
 }
 
 /** Like `Rpc.handle`, but the handler gets the requests one by one, each with its own reservation, and must not reject. */

@@ -57,7 +57,7 @@ export type LinkChannel = "foreground" | "bulk";
  * Increment this with any change to the bytes or the meaning of a message or of a record. Keep speaking the earlier versions
  * down to OLDEST_PROTOCOL_VERSION, so that a cluster can be upgraded one node at a time.
  */
-export const PROTOCOL_VERSION = 7;
+export const PROTOCOL_VERSION = 8;
 /** The oldest protocol of a version that nodes roll from. node/migrations/protocols.ts lists what it lacks. */
 export const OLDEST_PROTOCOL_VERSION = 5;
 export const AUTH_HMAC_SHA256 = "hmac-sha256";

@@ -7,6 +7,7 @@ const acceptor = editing("coordinator/conditional/acceptor.ts");
 const proposer = editing("coordinator/conditional/proposer.ts");
 const requests = editing("coordinator/conditional/conditional-request.ts");
 const scripts = editing("coordinator/conditional/scripts.ts");
+const OWNERS_SCRIPT = "test/unit/node/core/coordinator/conditional/owners.test.ts";
 
 /** Mutants of conditional writes. */
 export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
@@ -98,7 +99,27 @@ export const CONDITIONAL_WRITE_MUTANTS: readonly Mutant[] = [
   {
     name: "trimmed_log_trusted",
     breaks: "a request that is older than the log counts as new",
-    edits: [requests("checkRequest(log, {", "checkRequest(EMPTY_LOG, {")],
+    edits: [requests("checkRequest({ ...log, trimmedMs }, {", "checkRequest(EMPTY_LOG, {")],
+  },
+  {
+    name: "own_proposal_forgotten",
+    breaks: "a proposer applies a request again that another has committed, once the log has dropped it",
+    script: OWNERS_SCRIPT,
+    edits: [requests("if (adopted !== undefined) return adopted.decision;", "")],
+  },
+  {
+    name: "own_proposal_presumed_chosen",
+    breaks: "a proposer acknowledges a request whose proposal another round has defeated",
+    script: OWNERS_SCRIPT,
+    edits: [requests("covers(before.record.vectorClock, dot)", "true")],
+  },
+  {
+    name: "vote_digest_ignored",
+    breaks: "a proposer takes its own record for that of a peer with another digest",
+    script: OWNERS_SCRIPT,
+    edits: [
+      editing("coordinator/conditional/voters.ts")("compareBytes(mine.digest, vote.digest) === 0", "true"),
+    ],
   },
   {
     name: "shortcut_on_majority",

@@ -49,6 +49,8 @@ export function checkRemovalRaces(cluster: Cluster): Promise<void> {
 /** The response to the release of a lock is lost, and `b` repeats the release when the lock has its next holder. */
 const lostResponse: Script = async (race, a, b) => {
   await race.create(a);
+  // Overlapping requests make `b` leave the key to its first owner.
+  await Promise.all([race.send(b, get("consistent")), race.send(b, get("consistent"))]);
   race.hold(a, [b], "response");
   const release = race.send(b, remove("present"));
   await race.atAccept(a, () => undefined);
@@ -59,7 +61,7 @@ const lostResponse: Script = async (race, a, b) => {
 function lateAccept(fate: "restart" | "wipe" | "eviction"): Script {
   return async (race, a, b, c) => {
     const releaseVote = race.holdVotes(b, a);
-    race.hold(a, [c], "conditional.prepare");
+    race.hold(a, [c], "conditional.prepare.batch");
     race.hold(b, [a], ...REQUESTS);
     const first = race.create(a);
     await race.sleep(STEP_MS);
@@ -85,7 +87,7 @@ const slowAccept: Script = async (race, a, b, c) => {
 
 /** Only `a` has its proposal. It serves a plain get, and is silent during a consistent one. */
 const readWithoutProposer: Script = async (race, a, b, c) => {
-  race.hold(a, [b, c], "conditional.accept");
+  race.hold(a, [b, c], "conditional.accept.batch");
   const first = race.create(a);
   await race.sleep(STEP_MS);
   await race.send(a, get({ pr: undefined }));
@@ -107,7 +109,7 @@ const readAfterRestarts: Script = async (race, a, b, c) => {
 const voteBeforeWipe: Script = async (race, a, b, c) => {
   race.hold(b, [a], "forward");
   race.hold(a, [c], ...REQUESTS);
-  const releaseAccept = race.hold(b, [c], "conditional.accept");
+  const releaseAccept = race.hold(b, [c], "conditional.accept.batch");
   const first = race.create(b);
   await race.atAccept(b, () => race.faults.inject({ kind: "failing_commit", node: b.id, commits: 1 }));
   await race.sleep(STEP_MS);
@@ -146,7 +148,7 @@ const voteAfterCorruption: Script = async (race, a, b, c) => {
 /** `b` has missed a write, and gets its repeat when `c` has recovered from `a`, which is gone. */
 const repeatAfterWipe: Script = async (race, a, b, c) => {
   for (const host of race.cluster.hosts)
-    if (host !== c) race.hold(host, [b], "conditional.accept", "replicate");
+    if (host !== c) race.hold(host, [b], "conditional.accept.batch", "replicate");
   await race.create(a);
   race.hold(a, [c], "replicate");
   await race.restart(c, "wipe");
@@ -208,7 +210,7 @@ const acceptBeforeCutover: Script = async (race, a, b, c) => {
   const releases = hosts.map((host) => race.hold(host, hosts, "ring.vote"));
   await race.sleep(TRANSFER_MS);
   const others = hosts.filter((host) => host !== b);
-  race.hold(a, others, "conditional.accept");
+  race.hold(a, others, "conditional.accept.batch");
   race.hold(a, hosts, "replicate");
   const first = race.create(a);
   await race.sleep(STEP_MS);
@@ -279,7 +281,7 @@ const successiveLeases: Script = async (race, a, b, c) => {
 
 /** Too little for the nodes to suspend their sweeps. */
 const CLOCK_SHIFT_MS = 15_000;
-const REQUESTS = ["forward", "conditional.prepare", "conditional.accept", "replicate"] as const;
+const REQUESTS = ["forward", "conditional.prepare.batch", "conditional.accept.batch", "replicate"] as const;
 const TIMEOUT_MS = 8_000;
 /** Enough for a step of a round. */
 const STEP_MS = 100;

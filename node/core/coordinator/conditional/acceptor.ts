@@ -2,9 +2,11 @@ import { toLatin1 } from "../../codec/bytes.ts";
 import {
   checked,
   byteString,
+  type Codec,
   commitPointCodec,
   literal,
   md5,
+  omitted,
   oneOf,
   optional,
   struct,
@@ -13,12 +15,14 @@ import {
   varint,
 } from "../../codec/codec.ts";
 import { counterOrigin } from "../../counters.ts";
-import type { Reservation } from "../../memory-budget.ts";
+import type { MemoryBudget, Reservation } from "../../memory-budget.ts";
 import type { NodeId } from "../../node-id.ts";
 import type { IdentityStore } from "../../ports/database.ts";
 import type { ReplicaStore } from "../../ports/replica-store.ts";
+import type { Runtime } from "../../ports/runtime.ts";
 import type { PlanningRing } from "../../ring/preference-list.ts";
 import { compareRings, type RingVersion } from "../../ring/ring.ts";
+import { batchOf, handleBatches } from "../../rpc/batches.ts";
 import { endpoint } from "../../rpc/endpoint.ts";
 import type { Rpc } from "../../rpc/rpc.ts";
 import type { NodeSettings } from "../../settings.ts";
@@ -41,7 +45,8 @@ import { CLOSE_ROUNDS, type OpenRounds } from "./open-rounds.ts";
  * - above the rounds that a peer wants to close (open-rounds.ts).
  */
 
-export interface AcceptorDeps {
+export interface AcceptorDeps extends Pick<Runtime, "timers"> {
+  readonly budget: MemoryBudget;
   readonly settings: Pick<NodeSettings, "maxPromises" | "ballotBoundStep">;
   readonly ring: Pick<PlanningRing, "current" | "catchUp">;
   readonly rpc: Rpc;
@@ -57,12 +62,16 @@ const MAX_NAME_BYTES = 64 * 1024;
 /** The most that a request of a round can do to the key. */
 export const INTENT = { read: 0, add: 1, remove: 2 } as const;
 
-const prepareCodec = struct({
+const prepareFields = {
   ballot: ballotCodec,
   position: md5,
   bucket: byteString(MAX_NAME_BYTES),
   key: byteString(MAX_NAME_BYTES),
   intent: checked(varint, (intent) => intent <= INTENT.remove, "unknown intent of a round"),
+};
+const prepareCodec = struct({
+  ...prepareFields,
+  want: oneOf({ record: literal("record"), digest: literal("digest") }, (want) => want),
 });
 export type Prepare = TypeOf<typeof prepareCodec>;
 
@@ -70,31 +79,47 @@ export type Prepare = TypeOf<typeof prepareCodec>;
 const acceptCodec = struct({ ballot: ballotCodec, position: md5, record: byteString(MAX_RECORD_BYTES) });
 export type Accept = TypeOf<typeof acceptCodec>;
 
+const grantedFields = {
+  status: literal("granted"),
+  // The vote is durable as of this commit.
+  at: commitPointCodec,
+  // For a prepare: what the owner has. A "hint" holds part of the record, and a "corrupt" row has lost some or
+  // all of it. A "complete" row is a replica whose key has no other open round on this owner (open-rounds.ts). A
+  // "lost" row is a loss marker (storage/rows.ts).
+  record: optional(byteString(MAX_RECORD_BYTES)),
+  source: text<"replica" | "complete" | "hint" | "corrupt" | "lost">(8),
+};
+const refusals = {
+  // The owner has a later ring, or has promised a higher ballot. A new round must exceed all three fields.
+  outbid: struct({ status: literal("outbid"), generation: varint, epoch: varint, counter: varint }),
+  // The owner's disk is full. It reports that at the prepare, so that a put fails before it may have been applied.
+  read_only: struct({ status: literal("read_only") }),
+  // The owner is recovering, lacks the ring, or cannot use its disk.
+  abstained: struct({ status: literal("abstained") }),
+};
+// The digest is that of the record, which is left out unless the prepare wants it.
 const voteCodec = oneOf(
-  {
-    granted: struct({
-      status: literal("granted"),
-      // The vote is durable as of this commit.
-      at: commitPointCodec,
-      // For a prepare: what the owner has. A "hint" holds part of the record, and a "corrupt" row has lost some or
-      // all of it. A "complete" row is a replica whose key has no other open round on this owner (open-rounds.ts). A
-      // "lost" row is a loss marker (storage/rows.ts).
-      record: optional(byteString(MAX_RECORD_BYTES)),
-      source: text<"replica" | "complete" | "hint" | "corrupt" | "lost">(8),
-    }),
-    // The owner has a later ring, or has promised a higher ballot. A new round must exceed all three fields.
-    outbid: struct({ status: literal("outbid"), generation: varint, epoch: varint, counter: varint }),
-    // The owner's disk is full. It reports that at the prepare, so that a put fails before it may have been applied.
-    read_only: struct({ status: literal("read_only") }),
-    // The owner is recovering, lacks the ring, or cannot use its disk.
-    abstained: struct({ status: literal("abstained") }),
-  },
+  { granted: struct({ ...grantedFields, digest: optional(md5) }), ...refusals },
   ({ status }) => status,
 );
 export type Vote = TypeOf<typeof voteCodec>;
 
-export const PREPARE = endpoint("conditional.prepare", prepareCodec, voteCodec, "foreground");
-export const ACCEPT = endpoint("conditional.accept", acceptCodec, voteCodec, "foreground");
+/** Before protocol 8, every prepare wants the record, and no vote has a digest. */
+const singlePrepareCodec = struct({ ...prepareFields, want: omitted<Prepare["want"]>("record") });
+const singleVoteCodec: Codec<Vote> = oneOf(
+  { granted: struct({ ...grantedFields, digest: omitted<Uint8Array | undefined>(undefined) }), ...refusals },
+  ({ status }) => status,
+);
+
+export const PREPARE = batchOf(
+  "conditional.prepare.batch",
+  endpoint("conditional.prepare", singlePrepareCodec, singleVoteCodec, "foreground"),
+  { request: prepareCodec, response: voteCodec },
+);
+export const ACCEPT = batchOf(
+  "conditional.accept.batch",
+  endpoint("conditional.accept", acceptCodec, singleVoteCodec, "foreground"),
+);
 
 const ABSTAINED: Vote = { status: "abstained" };
 
@@ -117,14 +142,16 @@ export class Acceptor {
     this.#deps = deps;
     this.#floor = this.#highest = this.#bound = deps.identity.opened().ballotBound ?? NO_BALLOT;
     this.#counter = Math.max(this.#bound.counter, counterOrigin.value);
-    deps.rpc.handle(PREPARE, async (request, from, reservation) => {
+    const prepare = async (request: Prepare, from: NodeId, reservation: Reservation): Promise<Vote> => {
       await this.#fetchRing(from, request.ballot);
       return this.prepare(request, reservation);
-    });
-    deps.rpc.handle(ACCEPT, async (request, from) => {
+    };
+    const accept = async (request: Accept, from: NodeId): Promise<Vote> => {
       await this.#fetchRing(from, request.ballot);
       return this.accept(request);
-    });
+    };
+    handleBatches(PREPARE, prepare, deps);
+    handleBatches(ACCEPT, accept, deps);
     deps.rpc.handle(CLOSE_ROUNDS, (request) => this.#closeRounds(request, request.ballot));
   }
 
@@ -156,16 +183,16 @@ export class Acceptor {
    * Refuses lower ballots for the key from now on. Resolves to a refusal, or to undefined once the bound in data.db is
    * above the ballot. The promise itself is only in memory, but the bound keeps it in force after a restart.
    */
-  async promise({ ballot, position, intent }: Prepare): Promise<Vote | undefined> {
+  async promise({ ballot, position, intent }: Omit<Prepare, "want">): Promise<Vote | undefined> {
     const refusal = this.#promise(ballot, toLatin1(position));
     if (refusal === undefined && intent !== INTENT.read)
       this.#deps.openRounds.opened(toLatin1(position), ballot);
     return refusal ?? ((await this.#raiseBoundAbove(ballot)) ? undefined : ABSTAINED);
   }
 
-  /** Promises the ballot, and returns the record with everything that was accepted before. */
+  /** Promises the ballot, and returns the record or its digest, with everything that was accepted before. */
   async prepare(request: Prepare, reservation?: Reservation): Promise<Vote> {
-    const { ballot, position, bucket, key, intent } = request;
+    const { ballot, position, bucket, key, intent, want } = request;
     if (intent === INTENT.add && this.#deps.store.writeError()?.code === "read_only")
       return { status: "read_only" };
     const refusal = await this.promise(request);
@@ -174,17 +201,17 @@ export class Acceptor {
     // Check for open rounds before the read. Otherwise anti-entropy could bring a peer's proposal after the read, and
     // its round could be closed (open-rounds.ts). The vote would then call a row "complete" that lacks the proposal.
     const replica = this.#deps.openRounds.hasOther(toLatin1(position), ballot) ? "replica" : "complete";
-    const read = await this.#deps.store.read({ position, bucket, key, want: "record" });
+    const read = await this.#deps.store.read({ position, bucket, key, want });
     if (read.kind === "failed") return ABSTAINED;
-    const { record, hintFor = [] } = read.kind === "found" ? read : {};
+    const { record, digest, hintFor = [] } = read.kind === "found" ? read : {};
     reservation?.grow(record?.length ?? 0);
     if (reservation?.isExceeded === true) return ABSTAINED;
     const at = this.#deps.identity.commitPoint();
     if (read.kind === "corrupt" && read.isLost)
-      return this.#checkRing(ballot) ?? { status: "granted", at, record, source: "lost" };
+      return this.#checkRing(ballot) ?? { status: "granted", at, record, digest, source: "lost" };
     const mayLackWrites = read.kind === "corrupt" || read.recovering === true;
     const source = mayLackWrites ? "corrupt" : hintFor.length > 0 ? "hint" : replica;
-    return this.#checkRing(ballot) ?? { status: "granted", at, record, source };
+    return this.#checkRing(ballot) ?? { status: "granted", at, record, digest, source };
   }
 
   /** Stores the proposal durably, unless a higher ballot has been promised. */
@@ -209,7 +236,15 @@ export class Acceptor {
     const at = stored.at ?? this.#deps.identity.commitPoint();
     // Check the ring again, because a new owner may have copied the row while the proposal waited for the disk. If
     // this vote counted, a majority of the new owners could lack a chosen proposal.
-    return this.#checkRing(ballot) ?? { status: "granted", at, record: undefined, source: "replica" };
+    return (
+      this.#checkRing(ballot) ?? {
+        status: "granted",
+        at,
+        record: undefined,
+        digest: undefined,
+        source: "replica",
+      }
+    );
   }
 
   /** See `CLOSE_ROUNDS`. A ballot of an earlier ring needs no higher floor, because `#checkRing` already refuses it. */

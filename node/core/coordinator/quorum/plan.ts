@@ -118,6 +118,8 @@ export interface RequestPlan extends RingPlan {
   readonly unresponsive: ReadonlySet<NodeId>;
   /** Set if the sender may fail over to another node. This node must start the write before this time. */
   readonly startDeadlineMs?: number;
+  /** Set if this node proposes a conditional request although another owner comes first (conditional/contention.ts). */
+  readonly isOutOfTurn?: boolean;
   /** How many times the request has been replanned. */
   readonly replans: number;
 }

@@ -82,7 +82,7 @@ describe("a ring over three sites", () => {
     const voters: number[] = [];
     let proposer = cluster.nodes[0]!;
     cluster.observe(({ from, to, endpoint, isResponse }) => {
-      if (endpoint !== "conditional.prepare" || !isResponse) return;
+      if (endpoint !== "conditional.prepare.batch" || !isResponse) return;
       proposer = to;
       voters.push(zoneOf(from));
     });

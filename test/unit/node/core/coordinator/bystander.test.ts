@@ -139,7 +139,7 @@ describe("a write of a large record", () => {
     // A node's first promise needs its disk.
     await client.write({ key: KEYS[1]!, text: "v", precondition });
 
-    const stop = cluster.drop(({ to, endpoint }) => to === c && endpoint === "conditional.prepare");
+    const stop = cluster.drop(({ to, endpoint }) => to === c && endpoint === "conditional.prepare.batch");
     const resume = stale.stallWriter();
     void client.send({ key: KEYS[0]!, text: "y".repeat(2_500), context: NONE });
     await cluster.advance(5);

@@ -223,7 +223,7 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
           expect(response).to.include({ kind: "failed", code: "invalid_record" });
         }
         const ballot = { generation: ring().generation, epoch: ring().epoch, counter: 1e9, member: 0 };
-        const accept = await sender.call(receiver, ACCEPT, { ballot, position, record });
+        const accept = await sender.call(receiver, ACCEPT.single, { ballot, position, record });
         expect(accept.response).to.deep.equal({ status: "abstained" });
         expect([rowOf(receiver), rowOf(receiver, "hints")]).to.deep.equal([before, undefined]);
         expect(receiver.eventsOf("peer_message_rejected")).to.have.length(4);
@@ -449,7 +449,8 @@ describe("a record that matches its checksum, but cannot be decoded", () => {
         );
         cluster.intercept(
           PREPARE,
-          ({ respond }) => respond({ status: "granted", at, record, source: "replica" }),
+          ({ respond }) =>
+            respond([{ index: 0, response: { status: "granted", at, record, digest, source: "replica" } }]),
           [peer],
         );
         cluster.intercept(

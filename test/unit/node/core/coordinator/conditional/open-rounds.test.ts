@@ -27,8 +27,8 @@ describe("a consistent get that finds a value expired", () => {
     const resume = cluster.drop((message) => {
       const { from, to, endpoint } = message;
       if (from === second && endpoint === "replicate") return delayed.push(message) > 0;
-      const isLost = endpoint === "conditional.accept" || endpoint === "forward";
-      return from === first && (isLost || (to === second && endpoint === "conditional.prepare"));
+      const isLost = endpoint === "conditional.accept.batch" || endpoint === "forward";
+      return from === first && (isLost || (to === second && endpoint === "conditional.prepare.batch"));
     });
     const renewal = execute(second.core, { op: "renew", ...client.request(), ttlMs: 3_600_000 });
     await cluster.advance(30);
