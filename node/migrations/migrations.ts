@@ -44,6 +44,8 @@ export const MIGRATIONS: readonly Migration[] = [
   },
   // Schema 9 may come with a commit log (commit-log.ts), which an earlier version would ignore.
   { from: 8, sql: "" },
+  // In schema 10, an imported value has the time of its import as its origin (core/version/age.ts).
+  { from: 9, sql: "" },
 ];
 
 /**

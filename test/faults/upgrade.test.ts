@@ -107,10 +107,4 @@ describe("faults: a rolling upgrade from the previous version", function () {
       expect(await read(), bringBack[0]).to.equal("hello");
     }
   });
-
-  it("lets a node go back to the previous version, which has the same schema", async () => {
-    await upgrade.upgradeUnderLoad([upgrade.cluster.nodes[0]!], upgrade.earlier.nodeMain);
-    await upgrade.verify();
-    expectNoRejectedMessages();
-  });
 });

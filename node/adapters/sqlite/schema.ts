@@ -15,7 +15,7 @@ import { abortAfterFailedSync } from "../sync.ts";
  * Increment this with any change to the SQL below, or to the bytes or the meaning of anything in the tables, and
  * add a migration to node/migrations.
  */
-export const SCHEMA_VERSION = 9;
+export const SCHEMA_VERSION = 10;
 /** Earlier schemas have another data model, so no migration starts from them. */
 export const OLDEST_SCHEMA_VERSION = 5;
 

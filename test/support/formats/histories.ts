@@ -96,6 +96,12 @@ async function values(script: Script): Promise<void> {
     put("plain/renewed", "1", { query: `ttl_s=${DAY_SECONDS}&max_age_s=${MONTH_SECONDS}` }),
     renew("plain/renewed", 2 * DAY_SECONDS),
   );
+  await script.run(
+    put("plain/copied", "1", {
+      query: "modified_ms=1700000000000",
+      context: await script.context("plain/copied"),
+    }),
+  );
   const renewals = [
     renew("plain/renewed", 3 * DAY_SECONDS),
     { request: renew("plain/only-ttl", 2 * MONTH_SECONDS), status: 409 },
