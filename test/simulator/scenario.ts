@@ -1,5 +1,5 @@
 import { type NodeId, parseNodeId } from "../../node/core/node-id.ts";
-import { PROTOCOL_VERSION } from "../../node/core/rpc/handshake.ts";
+import { OLDEST_PROTOCOL_VERSION } from "../../node/core/rpc/handshake.ts";
 import type { NodeSettings } from "../../node/core/settings.ts";
 import type { recordLimits } from "../../node/core/version/limits.ts";
 import { SeededRandom } from "../support/seeded-random.ts";
@@ -649,14 +649,14 @@ function generateNetworkConditions(random: SeededRandom): NetworkConditions {
   };
 }
 
-/** One in five seeds runs during a rolling upgrade, in which about half of the nodes speak the previous protocol. */
+/** One in five seeds runs during a rolling upgrade, in which about half of the nodes speak the oldest protocol. */
 function generateProtocols(
   random: SeededRandom,
   nodes: Scenario["nodes"],
 ): Pick<NetworkConditions, "protocols"> {
   if (!random.chance(0.2)) return {};
   const older = nodes.filter(() => random.chance(0.5));
-  return { protocols: Object.fromEntries(older.map(({ id }) => [id, PROTOCOL_VERSION - 1])) };
+  return { protocols: Object.fromEntries(older.map(({ id }) => [id, OLDEST_PROTOCOL_VERSION])) };
 }
 
 /** Spreads one in four seeds over three sites. The nodes take turns, as they do in zones. */

@@ -26,6 +26,8 @@ export async function servedEndpoints(): Promise<Map<number, Endpoint<unknown, u
   }
 }
 
+const BALLOT = { generation: 0, epoch: 2, counter: 300, member: 1 };
+
 /** Requests and responses of the endpoints that the simulator calls rarely or never. */
 const EXAMPLES: Partial<Record<EndpointName, readonly [request: unknown, response: unknown]>> = {
   "admin.query": [{ query: "status" }, { result: { state: "serving" } }],
@@ -49,10 +51,21 @@ const EXAMPLES: Partial<Record<EndpointName, readonly [request: unknown, respons
       lost: [],
     },
   ],
-  "conditional.fence": [
-    { generation: 0, epoch: 2, ballot: { generation: 0, epoch: 2, counter: 300, member: 1 } },
-    true,
+  "conditional.prepare": [
+    {
+      ballot: BALLOT,
+      position: new Uint8Array(16),
+      bucket: Uint8Array.of(98),
+      key: Uint8Array.of(107),
+      intent: 1,
+    },
+    { status: "outbid", generation: 0, epoch: 2, counter: 301 },
   ],
+  "conditional.accept": [
+    { ballot: BALLOT, position: new Uint8Array(16), record: Uint8Array.of(1) },
+    { status: "abstained" },
+  ],
+  "conditional.fence": [{ generation: 0, epoch: 2, ballot: BALLOT }, true],
   "forward.6": [
     {
       ringVersion: { generation: 0, epoch: 2 },

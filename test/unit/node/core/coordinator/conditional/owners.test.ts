@@ -111,7 +111,7 @@ describe("the owners of a conditional request", () => {
       return counts;
     };
     const callers = [second, third, ...Array<TestNode>(20).fill(first)];
-    const counts = (await client.cluster.run(Promise.all(callers.map(count)))).flat();
+    const counts = (await client.cluster.run(Promise.all(callers.map((via) => count(via))))).flat();
     expect(counts.sort((a, b) => a - b)).to.deep.equal(Array.from({ length: 220 }, (_, i) => i + 1));
   });
 });

@@ -8,12 +8,12 @@ import { MAX_STAMP_AGE_MS } from "../../../../../../node/core/version/request-lo
 import { execute } from "../../../../../support/virtual/world/execute.ts";
 import { toRowKey } from "../../../../../support/virtual/world/simulated-disk.ts";
 import { toScript } from "../../../../../support/virtual/world/simulated-interpreter.ts";
-import { type TestNode } from "../../../../../support/virtual/cluster-harness.ts";
+import type { TestNode } from "../../../../../support/virtual/cluster-harness.ts";
 import { makeMembers, makeRing } from "../../../../../support/virtual/ring-fixtures.ts";
 import { noOptions } from "../../../../../support/virtual/coordinator-harness.ts";
 import {
   ABSENT,
-  Client,
+  type Client,
   connect,
   connectAndCloseRounds,
   EMPTY,
