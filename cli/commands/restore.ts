@@ -154,6 +154,8 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
               io,
             )
           : openArchive(context, flags.at, io));
+        if (flags.into !== undefined && checkpoint === undefined)
+          await warnIfNotEmpty(client, flags.into, io);
         const run = { backup: chosen.id, job: flags.job };
         // Record the start only with --replace or --missing. In the default mode, an unfinished restore is safe to repeat.
         if ((flags.replace || flags.missing) && !flags.dryRun) await record?.write(run);
@@ -188,6 +190,19 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
         storage.close();
       }
     });
+}
+
+/** The user may lack the permission to list the bucket, which the restore itself does not need. */
+async function warnIfNotEmpty(client: DynamoClient, bucket: string, io: CliIo): Promise<void> {
+  const first = await client
+    .keys(bucket)
+    [Symbol.asyncIterator]()
+    .next()
+    .catch(() => undefined);
+  if (first?.done === false)
+    io.err(
+      `Bucket ${bucket} already has keys, which stay. To see only what is restored, use an empty bucket.\n`,
+    );
 }
 
 function checkFlags({ bucket = [], only, prefix, into, at, sourceCluster, key }: RestoreOptions): void {

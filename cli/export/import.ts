@@ -137,6 +137,8 @@ interface Decision {
 
 /** For this long after a run starts, the nodes may still be executing the puts of an earlier run that was killed. */
 const OVERLAP_MS = 60_000;
+/** Longer than a write may take from its first attempt, whose time orders it, so that a write in flight still wins. */
+const BACKDATED_MS = 60_000;
 
 /** How often a document is read and put before an unknown outcome counts as a rejection. */
 const MAX_ROUNDS = 3;
@@ -278,6 +280,8 @@ export class BatchImporter {
     // Use the latest timestamp of the file and the store, not the current time, so that a client's write since the get
     // wins. The context, even that of a missing key, lets a delete since then win too.
     const times = [...line.siblings, ...current.siblings].map(({ modified = readAt }) => modified.getTime());
+    // An overwrite leaves no other time, and must not look old to `bucket clear --older-than`.
+    if (outcome === "overwrite") times.push(readAt.getTime() - BACKDATED_MS);
     const options = { context: current.context, modified: new Date(Math.max(...times)) };
     return { outcome, puts: [buildPut(line, line.siblings[0]!, options)] };
   }

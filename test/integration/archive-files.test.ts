@@ -130,6 +130,33 @@ describe("cluster: the files of an archive", () => {
     expect(await restored(first)).to.deep.equal({ a: "a" });
   });
 
+  it("begins a new series when an earlier segment is damaged", async () => {
+    await threePoints();
+    writeFileSync(segments()[0]!, "x", { flag: "a" });
+    expect(await restored(await archive())).to.deep.equal({ a: "a", b: "b", c: "c" });
+    expect(countSeries()).to.equal(2);
+  });
+
+  it("says that the other bucket is not empty", async () => {
+    const [first] = await threePoints();
+    await client.put("occupied", "z", "z");
+    expect((await run(0, ...restoreArgs(first), "--into", "occupied")).err).to.include("already has keys");
+  });
+
+  it("does not let a .lww value that it has replaced look old", async () => {
+    bucket = `${bucket}.lww`;
+    await run(0, "bucket", "set", bucket, "--changes", "1h");
+    const putOld = async (value: string, modified: Date) =>
+      client.put(bucket, "k", value, { context: (await client.get(bucket, "k")).context, modified });
+    await putOld("good", new Date("2020-01-01"));
+    const point = await archive();
+    await putOld("bad", new Date("2020-01-02"));
+    await run(0, ...restoreArgs(point), "--replace");
+    const entry = await client.get(bucket, "k");
+    expect(entry.text()).to.equal("good");
+    expect(Date.now() - entry.siblings[0]!.modified!.getTime()).to.be.within(59_000, 120_000);
+  });
+
   it("needs the private key, and begins a new series for another one", async () => {
     const [right, wrong] = [file("right.key"), file("wrong.key")];
     const encryptTo = async (key: string) => [

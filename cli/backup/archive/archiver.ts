@@ -43,7 +43,8 @@ export class Archiver {
     );
     const isComplete = buckets.every(({ hasNewPoint, status }) => hasNewPoint && status.unreadable === 0);
     let isPruned = true;
-    for (const bucket of buckets) if (bucket.hasExpiredSeries && !(await bucket.maintain())) isPruned = false;
+    for (const bucket of buckets)
+      if (bucket.hasExpiredSeries && !(await bucket.maintain(0))) isPruned = false;
     return { buckets: buckets.map(({ status }) => status), isComplete, isPruned };
   }
 
@@ -63,7 +64,7 @@ export class Archiver {
       // It begins early, so that an archiver that is often restarted still deletes old series.
       await sleep(intervalMs);
       for (;;) {
-        for (const bucket of this.#buckets.values()) await bucket.maintain();
+        for (const bucket of this.#buckets.values()) await bucket.maintain(INTERVALS_PER_MAINTENANCE);
         await sleep(INTERVALS_PER_MAINTENANCE * intervalMs);
       }
     };

@@ -1,3 +1,4 @@
+import { randomInt } from "node:crypto";
 import type { ChangePage } from "../../../client/changes.ts";
 import type { DynamoClient } from "../../../client/client.ts";
 import { entryToJson } from "../../../client/entry.ts";
@@ -10,7 +11,7 @@ import { FILE_BYTES } from "../backup.ts";
 import { createBackupId, parseBackupTime, type Trust } from "../manifest.ts";
 import { CorruptFileError } from "../read.ts";
 import type { BackupStorage } from "../storage.ts";
-import { type ArchiveName, endOf, isPoint, readCatalog, type SegmentName } from "./catalog.ts";
+import { type ArchiveName, type Catalog, endOf, isPoint, readCatalog, type SegmentName } from "./catalog.ts";
 import { pruneArchive, selectExpiredSeries } from "./retention.ts";
 import { type ArchiveKeys, readSegment, type SeriesState, writeSegment } from "./segment.ts";
 
@@ -60,6 +61,8 @@ const PROGRESS_INTERVAL_MS = 5_000;
 const SEGMENT_WEIGHT = 4 * 1024;
 /** A lighter base counts as this much, or a small bucket would begin a new series every few minutes. */
 const MIN_BASE_WEIGHT = 8 * 1024 * 1024;
+/** How many earlier segments are verified for each interval. They are chosen at random, because a run keeps no state. */
+const VERIFIED_PER_INTERVAL = 4;
 
 export class BucketArchiver {
   readonly #name: ArchiveName;
@@ -141,17 +144,21 @@ export class BucketArchiver {
     this.#hasFinished ||= isAtEnd || this.#failures >= MAX_FAILURES;
   }
 
-  /** Checks that the segments written so far are still there, and deletes old series. Returns false if that fails. */
-  async maintain(): Promise<boolean> {
+  /**
+   * Checks that the segments written so far are still there, and deletes old series. Returns false if that fails.
+   * @param intervals the number since segments were last verified
+   */
+  async maintain(intervals: number): Promise<boolean> {
     const { client, storage, signers, keepSeconds } = this.#options;
-    const written = this.#open.flatMap(({ last }) => last?.name.id ?? []);
+    const written = this.#open.flatMap(({ last }) => last?.name ?? []);
     if (written.length === 0) return true;
     try {
       const catalog = await readCatalog(storage, this.#name);
-      if (!written.every((id) => catalog.intact.some((each) => each.id === id))) {
+      if (!written.every(({ id }) => catalog.intact.some((each) => each.id === id))) {
         this.#open = [];
         throw new Error("the listing lacks some segments, so the archive continues from before those");
       }
+      for (const name of written) await this.#verifyAncestors(catalog, name, intervals);
       if (keepSeconds !== undefined) {
         const cutoffMs = (await client.time()).getTime() - 1_000 * keepSeconds;
         for (const reason of await pruneArchive(storage, catalog, { cutoffMs, signers }))
@@ -160,6 +167,7 @@ export class BucketArchiver {
       this.#pruneProblem = undefined;
       return true;
     } catch (error) {
+      if (error instanceof CorruptFileError) this.#open = [{ dueMs: 0 }];
       this.#pruneProblem = `cannot check the archive or delete old series: ${(error as Error).message}`;
       this.#log(this.#pruneProblem);
       return false;
@@ -182,6 +190,7 @@ export class BucketArchiver {
       if (name === undefined) continue;
       try {
         const { header } = await readSegment(storage, name, [signer?.publicKey]);
+        await this.#verifyAncestors(catalog, name, 1);
         // One signing key and one private key must be enough to restore any point.
         if ((header.encryptedTo ?? []).toSorted().join() === encryptedTo.toSorted().join())
           open.push({ last: { name, state: header }, dueMs: 0 });
@@ -192,6 +201,16 @@ export class BucketArchiver {
       }
     }
     return open.length === 0 ? [{ dueMs: 0 }] : open;
+  }
+
+  /** Rejects with CorruptFileError if it meets a damaged segment, which makes every later point of the series useless. */
+  async #verifyAncestors(catalog: Catalog, name: SegmentName, intervals: number): Promise<void> {
+    const { storage, signer } = this.#options;
+    const ancestors = catalog.chainOf(name).slice(1);
+    for (let count = VERIFIED_PER_INTERVAL * intervals; count > 0 && ancestors.length > 0; count--) {
+      const [ancestor] = ancestors.splice(randomInt(ancestors.length), 1);
+      await readSegment(storage, ancestor!, [signer?.publicKey]);
+    }
   }
 
   async #extend(series: OpenSeries): Promise<void> {
