@@ -146,8 +146,16 @@ describe("cluster: the files of an archive", () => {
   it("does not let a .lww value that it has replaced look old", async () => {
     bucket = `${bucket}.lww`;
     await run(0, "bucket", "set", bucket, "--changes", "1h");
-    const putOld = async (value: string, modified: Date) =>
-      client.put(bucket, "k", value, { context: (await client.get(bucket, "k")).context, modified });
+    async function putOld(value: string, modified: Date) {
+      const url = `http://${harness.nodes(1)[0]!.client}/v1/kv/${bucket}/k`;
+      const headers = { "x-dynamo-context": (await fetch(url)).headers.get("x-dynamo-context")! };
+      const response = await fetch(`${url}?modified_ms=${modified.getTime()}`, {
+        method: "PUT",
+        headers,
+        body: value,
+      });
+      expect(response.status).to.equal(204);
+    }
     await putOld("good", new Date("2020-01-01"));
     const point = await archive();
     await putOld("bad", new Date("2020-01-02"));

@@ -18,8 +18,8 @@ export const RANK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: PREPARE,
-        search: "seenUntilMs: given.untilMs }",
-        replace: "seenUntilMs: given.untilMs, rank: byRank(draft, nowMs, deps).rank }",
+        search: "seenUntilMs: given.untilMs,",
+        replace: "seenUntilMs: given.untilMs, rank: byRank(draft, nowMs, deps).rank,",
       },
     ],
   },
