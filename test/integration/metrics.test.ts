@@ -12,7 +12,9 @@ describe("cluster: a node", () => {
     const files = ["alerts.yaml", "dashboard.json"].map((file) =>
       readFileSync(join(projectRoot(), "charts/dynamokv/files", file), "utf8"),
     );
-    const used = files.join().match(/\bdynamokv_(?!operator_|cluster_condition|cluster_backup_)\w+/g)!;
+    const used = files
+      .join()
+      .match(/\bdynamokv_(?!operator_|cluster_(?:condition|backup_|restore_point_))\w+/g)!;
     const missing = [...used, "dynamokv_nonexistent"].filter(
       (name) => !metrics.includes(`# TYPE ${name.replace(/_bucket$/, "")} `),
     );

@@ -97,6 +97,7 @@ export async function exerciseAdminApi(api: ValidatingClient): Promise<void> {
   await get("/admin/v1/status");
   await get("/admin/v1/status", "/admin/v1/status?node=node-2");
   await get("/admin/v1/history");
+  await get("/admin/v1/sizes");
   await get("/admin/v1/top", "/admin/v1/top?seconds=1");
   const { members } = (await get("/admin/v1/members")) as { members: { id: string; self: boolean }[] };
   const ring = (await get("/admin/v1/ring")) as { epoch: number; generation: number };
