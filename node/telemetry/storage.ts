@@ -11,7 +11,7 @@ const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
   new_database: "data.db is new or has lost its identity, but this node was a member before",
   replaced_database: "data.db is not the database that acknowledged earlier writes",
   rolled_back: "data.db has lost acknowledged writes",
-  ring_state_lost: "ring.json is missing, but this node is a member",
+  ring_state_lost: "ring.json was lost or replaced, and the ring does not list the new one yet",
   restarted: "resuming a recovery that was interrupted by a restart",
 };
 

@@ -738,6 +738,8 @@ export class Cluster {
     // A ring that a node loads as it starts is seen only with its next event.
     if (node?.ring.current() !== undefined)
       this.lostNodes.observeRing(id, node.ring.current()!, node.ring.hash());
+    const mayBeAdmitted = event.kind === "ring_installed" || event.kind === "recovery_finished";
+    if (mayBeAdmitted && node?.ring.isAdmitted() && !node.recovery.isRecovering) this.claims.onAdmitted(id);
     if (event.kind === "ring_installed" && this.rings.isWithoutRing(id))
       this.marks.hit("ring learned from a peer");
     if (event.kind === "ring_installed" && this.changesRing) {

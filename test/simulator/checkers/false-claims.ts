@@ -21,6 +21,8 @@ export class ClaimChecker {
   readonly #falseAcknowledgments = new Set<NodeId>();
   readonly #mayFollowFalseGcEpoch = new Set<NodeId>();
   readonly #misled = new Set<NodeId>();
+  /** The misled nodes that may have a ring store which no ring lists yet. */
+  readonly #unadmitted = new Set<NodeId>();
   /**
    * For each incarnation, how many times each peer has sent it the acknowledgments that the peer has on
    * record.
@@ -81,9 +83,16 @@ export class ClaimChecker {
    */
   allowsRecovery({ id, incarnation }: SimulatedHost, reason: LossReason): boolean {
     if (reason === "restarted") return this.#misled.has(id);
+    // A misled node replaces its ring store, and recovers again if it restarts before a ring lists the new one.
+    if (reason === "ring_state_lost" && this.#unadmitted.has(id)) return true;
     const contacts = incarnation && this.#contacts.get(incarnation);
     const isMisled = [...this.#falseAcknowledgments].some((peer) => contacts?.get(peer) === 1);
-    if (isMisled) this.#misled.add(id);
+    if (isMisled) for (const nodes of [this.#misled, this.#unadmitted]) nodes.add(id);
     return isMisled;
+  }
+
+  /** Call this when a node has recovered, and its ring lists its ring store. */
+  onAdmitted(node: NodeId): void {
+    this.#unadmitted.delete(node);
   }
 }
