@@ -194,11 +194,8 @@ export function addRestoreCommand(program: Command, io: CliIo, exit: (code: Exit
 
 /** The user may lack the permission to list the bucket, which the restore itself does not need. */
 async function warnIfNotEmpty(client: DynamoClient, bucket: string, io: CliIo): Promise<void> {
-  const first = await client
-    .keys(bucket)
-    [Symbol.asyncIterator]()
-    .next()
-    .catch(() => undefined);
+  const keys = client.keys(bucket)[Symbol.asyncIterator]();
+  const first = await keys.next().catch(() => undefined);
   if (first?.done === false)
     io.err(
       `Bucket ${bucket} already has keys, which stay. To see only what is restored, use an empty bucket.\n`,
